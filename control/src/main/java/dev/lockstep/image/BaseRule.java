@@ -11,6 +11,7 @@ import dev.lockstep.block.QemuLink;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.open.FormatGuess;
 import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
@@ -126,12 +127,19 @@ public final class BaseRule {
 
     private static boolean hasData(String overlay) {
         Options alone = ImageText.parse(overlay).with("backing", new Option.Nothing());
-        try (OpenImage image = OpenImage.open(alone, NeededFiles.SHARED, Drivers.all())) {
+        try (ContainerFile container = openRecorded(new ImageSpec(overlay, null, false));
+                OpenImage image =
+                        OpenImage.open(alone.with("driver", container.format()), NeededFiles.SHARED, Drivers.all())) {
             return ReplicatedDisk.hasOwnData(image.connect(true));
         } catch (IOException _) {
             // It may need a key, and was empty when Lockstep last wrote it.
             return false;
         }
+    }
+
+    /// Opens the file of a recorded overlay. The record shows that its header is not a guest's, even on a device.
+    private static ContainerFile openRecorded(ImageSpec overlay) throws BlockException {
+        return ContainerFile.open(overlay, NeededFiles.SHARED, FormatGuess::signature);
     }
 
     private static boolean isAmong(String file, Collection<String> files) {
@@ -184,7 +192,7 @@ public final class BaseRule {
     /// Whether the header of an image names one of a base's files as its backing file.
     private static boolean names(String overlay, String part, Options base) {
         ImageSpec spec = new ImageSpec(overlay, null, false);
-        try (ContainerFile container = ContainerFile.open(spec, NeededFiles.SHARED);
+        try (ContainerFile container = openRecorded(spec);
                 HeldImage image = new HeldImage(spec, container, NeededFiles.SHARED)) {
             FormatFacts facts = image.readFacts();
             String stored = facts == null ? null : facts.backingFile();

@@ -7,6 +7,7 @@ import dev.lockstep.block.filter.probe.ImageFormat;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.open.FormatGuess;
 import dev.lockstep.block.open.Formats;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Opened;
@@ -28,6 +29,17 @@ public record ContainerFile(String format, String filename, Opened opened, Graph
     ///
     /// @param inherited the flags to open it with
     public static ContainerFile open(ImageSpec spec, Inherited inherited) throws BlockException {
+        return open(spec, inherited, FormatGuess::require);
+    }
+
+    /// Chooses the format of an image for which none is specified.
+    @FunctionalInterface
+    public interface Choice {
+        ImageFormat format(FormatGuess guess) throws BlockException;
+    }
+
+    /// Opens the file of an image. Only a caller that reads nothing but the header may accept a format in doubt.
+    public static ContainerFile open(ImageSpec spec, Inherited inherited, Choice choice) throws BlockException {
         Options tree = inherited.readOnly() ? QuorumTree.withoutRepairs(NewFile.tree(spec)) : NewFile.tree(spec);
         String driver = tree.find("driver") instanceof Option.Text(String name) ? name : "";
         boolean formatted = driver.isEmpty() || Formats.isFormat(driver);
@@ -40,7 +52,7 @@ public record ContainerFile(String format, String filename, Opened opened, Graph
         if (!driver.isEmpty()) {
             return formatted ? container : container.as("raw");
         }
-        ContainerFile probed = container.probed();
+        ContainerFile probed = container.probed(choice);
         if (!probed.format.equals("raw") || tree.without("file").isEmpty()) {
             return probed;
         }
@@ -53,10 +65,11 @@ public record ContainerFile(String format, String filename, Opened opened, Graph
         return new ContainerFile(name, filename, opened, graph, gate);
     }
 
-    private ContainerFile probed() throws BlockException {
+    private ContainerFile probed(Choice choice) throws BlockException {
         boolean done = false;
         try {
-            ContainerFile known = as(ImageFormat.probe(gate, filename).label());
+            ContainerFile known =
+                    as(choice.format(FormatGuess.of(graph, opened.root())).label());
             done = true;
             return known;
         } finally {

@@ -12,6 +12,7 @@ import dev.lockstep.block.graph.ExportIdentity;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.open.ChainLimit;
+import dev.lockstep.block.open.FormatGuess;
 import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Inherited.DetectZeroes;
@@ -119,7 +120,7 @@ public final class NeededFiles {
 
     /// Adds the files of one image to `files`, and returns its backing image or null.
     private static @Nullable ImageSpec collectFiles(ImageSpec spec, Set<String> files) throws BlockException {
-        try (ContainerFile container = ContainerFile.open(spec, SHARED);
+        try (ContainerFile container = ContainerFile.open(spec, SHARED, FormatGuess::likely);
                 HeldImage image = new HeldImage(spec, container, SHARED)) {
             leavesOf(container.graph(), container.opened().root()).forEach(file -> files.add(file.filename()));
             FormatFacts facts;

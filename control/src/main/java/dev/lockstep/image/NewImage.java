@@ -4,6 +4,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.StoredNames;
 import dev.lockstep.block.format.DiskFormat;
+import dev.lockstep.block.open.FormatGuess;
 import dev.lockstep.block.open.Formats;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.OptionReader;
@@ -121,6 +122,7 @@ public sealed interface NewImage permits NewLuks, NewOfFormat, NewOverlay, NewQc
 
     /// Validates the arguments of a command line.
     static NewImage of(Request request, Context below) throws IOException {
+        FormatGuess.checkNewName(below.file(), request.format());
         return of(request.format(), request.tree(), below);
     }
 

@@ -3,12 +3,12 @@ package dev.lockstep.image;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Urls;
-import dev.lockstep.block.filter.probe.ImageFormat;
 import dev.lockstep.block.format.DiskFormat;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.open.BlankCheck;
+import dev.lockstep.block.open.FormatGuess;
 import dev.lockstep.block.open.Formats;
 import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.Inherited;
@@ -16,7 +16,6 @@ import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Option.Text;
 import dev.lockstep.block.open.Options;
 import java.io.IOException;
-import java.nio.ByteBuffer;
 import java.nio.file.Path;
 import org.jspecify.annotations.Nullable;
 
@@ -64,10 +63,7 @@ public final class NewOverlayImage {
     /// @param image options whose `file` locates it
     public static String formatOf(Options image) throws IOException {
         try (OpenImage opened = OpenImage.open(file(image), Inherited.NOTHING, Drivers.all())) {
-            Gate gate = opened.connect(true);
-            byte[] head = new byte[(int) Math.min(ImageFormat.PROBE_BYTES, gate.size())];
-            gate.read(0, ByteBuffer.wrap(head));
-            return ImageFormat.of(head).label();
+            return FormatGuess.of(opened.graph(), opened.image()).require().label();
         }
     }
 
@@ -124,6 +120,7 @@ public final class NewOverlayImage {
             // The copy of a disk must have its exact size, whatever the VHD geometry allows.
             options = options.with("force_size", "on");
         }
+        FormatGuess.checkNewName(name, format);
         NewImage made = NewImage.of(format, options, new NewImage.Unchecked(name, protection.objects()));
         if (format.equals("qcow2")) {
             System.out.println(Urls.redact(made.announcement(name)));

@@ -141,6 +141,13 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
         return closed.get() ? 0 : file.allocatedBytes();
     }
 
+    /// Returns a block device's logical sector size in bytes, or 0 for any other file.
+    ///
+    /// @hidden
+    public int sectorBytes() {
+        return file.device() && !closed.get() ? (int) Math.max(0, Posix.ioctlNumber(file.fd(), Posix.BLKSSZGET)) : 0;
+    }
+
     @Override
     public Capabilities capabilities() {
         return capabilities;

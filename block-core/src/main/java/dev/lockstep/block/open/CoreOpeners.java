@@ -97,7 +97,10 @@ final class CoreOpeners {
             if (options.has("sector-size") && !PartitionTable.SECTOR_SIZES.contains(sectorBytes)) {
                 throw options.invalid("'sector-size' must be one of " + PartitionTable.SECTOR_SIZES);
             }
-            return () -> new PartitionTable(file.gate(), sectorBytes).open(number);
+            return () -> (sectorBytes == 0
+                            ? PartitionTable.detect(file.gate(), file.deviceSectorBytes())
+                            : new PartitionTable(file.gate(), sectorBytes))
+                    .open(number);
         }
         return () -> {
             if (size >= 0) {

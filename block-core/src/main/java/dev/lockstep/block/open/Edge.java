@@ -3,6 +3,7 @@ package dev.lockstep.block.open;
 import static java.util.Objects.requireNonNull;
 
 import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Access;
 import dev.lockstep.block.graph.FleecingImage;
@@ -121,6 +122,25 @@ public final class Edge {
     public FleecingImage asTargetFor(Edge disk) {
         return new FleecingImage(
                 requireNonNull(within), requireNonNull(disk.node()), requireNonNull(node()), requireNonNull(connected));
+    }
+
+    /// Returns the sector size in bytes of the block device that holds the child's raw disk, also below overlays, or 0.
+    int deviceSectorBytes() {
+        return sectorBytes(node());
+    }
+
+    private int sectorBytes(@Nullable Node node) {
+        if (node == null) {
+            return 0;
+        } else if (node.bare() instanceof FileDevice file) {
+            return file.sectorBytes();
+        }
+        // The sectors of an image are unrelated to those of the device that stores its file.
+        return node.children().entrySet().stream()
+                .filter(child -> child.getKey().equals("backing") || !Formats.isFormat(node.driver()))
+                .mapToInt(child -> sectorBytes(requireNonNull(within).target(child.getValue())))
+                .max()
+                .orElse(0);
     }
 
     /// Returns the child's node name.

@@ -295,29 +295,22 @@ public final class Opened implements AutoCloseable {
 
     private Node addGuessed(Plan.Guessed plan) throws BlockException {
         Node file = target(plan.file());
-        ImageFormat format = probe(file);
+        FormatGuess guess = FormatGuess.of(graph, file);
+        ImageFormat format = guess.require();
+        guess.logDoubt();
         if (!drivers.contains(format.label())) {
             throw new BlockException(
                     Kind.UNSUPPORTED,
                     ("%s is a %s image, which is not supported: convert it with 'qemu-img convert -O raw', or "
                                     + "specify the format raw to use its bytes as they are")
-                            .formatted(called(file), format.label()));
+                            .formatted(guess.name(), format.label()));
         }
         Node below = file;
-        if (format == ImageFormat.RAW && !plan.readOnly()) {
-            guessedRaw.add(called(file));
+        if (format == ImageFormat.RAW && guess.rule() == FormatGuess.Rule.PROBED && !plan.readOnly()) {
+            guessedRaw.add(guess.name());
             below = noted(guard(file), options.getOrDefault(file, Options.EMPTY));
         }
         return add(plan.read().read(format.label(), below.name()));
-    }
-
-    private ImageFormat probe(Node file) throws BlockException {
-        Gate edge = graph.connect(file, true);
-        try {
-            return ImageFormat.probe(edge, file.filename());
-        } finally {
-            graph.disconnect(edge);
-        }
     }
 
     /// Inserts a filter that keeps the first sector of a probed raw image from looking like another
@@ -337,10 +330,6 @@ public final class Opened implements AutoCloseable {
                 graph.disconnect(edge);
             }
         }
-    }
-
-    private static String called(Node file) {
-        return file.filename().isEmpty() ? file.device().description() : file.filename();
     }
 
     private Node target(Edge edge) throws BlockException {

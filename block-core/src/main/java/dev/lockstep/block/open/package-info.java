@@ -33,8 +33,8 @@
 /// file name refers to the overlay's directory. Backing files are opened read-only. A chain with a
 /// loop is rejected before a file is opened twice, and [ChainLimit] bounds its length.
 ///
-/// **Probing.** A node with a `file` but no `driver` gets the format that its first sector shows
-/// ([dev.lockstep.block.filter.probe]), and so does a backing file whose format the overlay does not
+/// **Probing.** A node with a `file` but no `driver` gets the format that its name or its first sector shows
+/// ([FormatGuess]), and so does a backing file whose format the overlay does not
 /// record. A writable image that is probed as raw is protected against writes that would change its
 /// format, and is listed by [Opened#guessedRaw].
 ///

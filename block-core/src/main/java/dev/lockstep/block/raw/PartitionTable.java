@@ -1,6 +1,7 @@
 package dev.lockstep.block.raw;
 
 import static dev.lockstep.block.Units.SECTOR_BYTES;
+import static java.nio.charset.StandardCharsets.ISO_8859_1;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
@@ -10,6 +11,7 @@ import java.nio.ByteOrder;
 import java.util.ArrayList;
 import java.util.HashSet;
 import java.util.List;
+import java.util.Map;
 import java.util.Set;
 import java.util.stream.Collectors;
 import java.util.stream.IntStream;
@@ -41,6 +43,24 @@ public final class PartitionTable {
 
     private static final int LISTED_MAX = 32;
 
+    private static final int LARGE_SECTOR_BYTES = 4096;
+
+    /// The offsets at which partitioning programs begin the first partition: after a track, or after 1 MiB.
+    private static final Set<Long> USUAL_STARTS = Set.of(63L * SECTOR_BYTES, 1L << 20);
+
+    /// The magic numbers of usual contents, by their offset in a partition. Each character stands for one byte.
+    private static final Map<Integer, List<String>> CONTENTS = Map.of(
+            0, List.of("XFSB", "LUKS\u00ba\u00be", "hsqs"),
+            // FAT, exFAT, NTFS, and an extended boot record.
+            510, List.of("U\u00aa"),
+            512, List.of("LABELONE"),
+            // ext2 to ext4.
+            1080, List.of("S\u00ef"),
+            4086, List.of("SWAPSPACE2"),
+            // A member of an md array.
+            4096, List.of("\u00fcN+\u00a9"),
+            65_600, List.of("_BHRfS_M"));
+
     /// A partition, with its offset and size in bytes.
     private record Partition(int number, long offset, long size, boolean extended) {
         long end() {
@@ -63,8 +83,9 @@ public final class PartitionTable {
                     Integer.toUnsignedLong(sector.getInt(at + 12)));
         }
 
+        /// As in Linux, the type 0 does not make an entry unused.
         boolean isUsed() {
-            return type != 0 && sectors != 0;
+            return sectors != 0;
         }
 
         boolean isExtended() {
@@ -79,6 +100,7 @@ public final class PartitionTable {
     private final Gate disk;
     private final List<Partition> partitions = new ArrayList<>();
     private long backupEnd;
+    private boolean isMbr;
     private @Nullable String damage;
 
     /// Reads the table of a disk.
@@ -91,8 +113,65 @@ public final class PartitionTable {
             readGpt(sectorBytes);
         } else if (primary.stream().allMatch(entry -> (entry.status() & 0x7f) == 0)) {
             // The boot sector of a file system has code or text in place of the status bytes.
+            isMbr = true;
             readPrimary(primary, Math.max(sectorBytes, SECTOR_BYTES));
         }
+    }
+
+    /// Reads the table of a disk whose sector size is not specified.
+    ///
+    /// An MBR does not record that size, so it is the device's, or else 512 bytes. If the table also fits the
+    /// disk with the other usual size, the partitions' contents can confirm the assumed size. They never select
+    /// the other one, because a guest writes them.
+    ///
+    /// @param deviceSectorBytes the sector size of the disk's block device, or 0 if it has none
+    /// @throws BlockException if the sector size is in doubt
+    public static PartitionTable detect(Gate disk, int deviceSectorBytes) throws BlockException {
+        PartitionTable table = new PartitionTable(disk, 0);
+        if (!table.isMbr || table.partitions.isEmpty()) {
+            return table;
+        }
+        int assumedBytes = Math.max(deviceSectorBytes, SECTOR_BYTES);
+        int otherBytes = assumedBytes == SECTOR_BYTES ? LARGE_SECTOR_BYTES : SECTOR_BYTES;
+        PartitionTable assumed = new PartitionTable(disk, assumedBytes);
+        PartitionTable other = new PartitionTable(disk, otherBytes);
+        if (other.damage != null || other.requiredBytes() > disk.size()) {
+            return assumed;
+        }
+        int forAssumed = assumed.countKnownContents();
+        int forOther = other.countKnownContents();
+        boolean winsTie = deviceSectorBytes != 0 || (forOther == 0 && assumed.hasUsualStart());
+        if (forAssumed > forOther || (forAssumed == forOther && winsTie)) {
+            return assumed;
+        }
+        throw new BlockException(
+                Kind.INVALID,
+                ("cannot open a partition of %s: its MBR may have sectors of %d or %d bytes, and Lockstep recognizes the"
+                                + " contents of %d and %d partitions with these sizes. Pass the sector size of the disk on"
+                                + " which the table was created, as in --sector-size %d (the raw driver's option 'sector-size')")
+                        .formatted(disk.description(), assumedBytes, otherBytes, forAssumed, forOther, otherBytes));
+    }
+
+    private boolean hasUsualStart() {
+        return partitions.stream().anyMatch(it -> USUAL_STARTS.contains(it.offset()));
+    }
+
+    private int countKnownContents() throws BlockException {
+        int count = 0;
+        for (Partition partition : partitions) {
+            count += hasKnownContent(partition) ? 1 : 0;
+        }
+        return count;
+    }
+
+    private boolean hasKnownContent(Partition partition) throws BlockException {
+        for (var place : CONTENTS.entrySet()) {
+            ByteBuffer bytes = read(partition.offset() + place.getKey(), 16);
+            if (place.getValue().stream().anyMatch(ISO_8859_1.decode(bytes).toString()::startsWith)) {
+                return true;
+            }
+        }
+        return false;
     }
 
     /// Returns the size in bytes that the disk needs for its partitions and its backup GPT.
@@ -159,20 +238,28 @@ public final class PartitionTable {
     /// next record to the extended partition.
     private void readLogical(Partition extended, int sectorBytes) throws BlockException {
         Set<Long> seen = new HashSet<>();
-        for (long next = extended.offset(); next >= 0 && damage == null; ) {
-            long offset = next;
-            next = -1;
+        for (Partition next = extended; next != null && damage == null; ) {
+            Partition link = next;
+            long offset = link.offset();
+            next = null;
             List<MbrEntry> entries = seen.add(offset) && seen.size() <= LOGICAL_MAX ? readMbr(offset) : List.of();
             boolean isValid = !entries.isEmpty();
-            for (MbrEntry entry : entries.stream().filter(MbrEntry::isUsed).toList()) {
+            for (int slot = 0; slot < entries.size(); slot++) {
+                MbrEntry entry = entries.get(slot);
+                if (!entry.isUsed()) {
+                    continue;
+                }
                 int number = Math.max(FIRST_LOGICAL, partitions.getLast().number() + 1);
                 Partition logical = entry.at(number, entry.isExtended() ? extended.offset() : offset, sectorBytes);
+                // The last two entries may contain garbage, which Linux recognizes by these limits.
+                boolean isSpare = slot >= 2;
+                long limit = isSpare ? Math.min(link.end(), extended.end()) : extended.end();
                 if (entry.isExtended()) {
-                    next = logical.offset();
-                } else if (isValid && entry.first() > 0 && logical.end() <= extended.end()) {
+                    next = next == null ? logical : next;
+                } else if (entry.first() > 0 && logical.end() <= limit) {
                     partitions.add(logical);
                 } else {
-                    isValid = false;
+                    isValid &= isSpare && logical.end() > limit;
                 }
             }
             damage = isValid ? null : "the chain of logical partitions is damaged at offset " + offset;

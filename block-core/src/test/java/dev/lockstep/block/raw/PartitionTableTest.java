@@ -116,6 +116,57 @@ class PartitionTableTest {
         assertEquals("103+1", range(5));
     }
 
+    @Test
+    void an_entry_of_type_0_takes_a_number() throws BlockException {
+        putChain(3);
+        putMbrEntry(0, 0, 0, 0, 20);
+        putMbrEntry(100, 0, 0, 1, 1);
+        assertEquals("0+20", range(1));
+        assertEquals("101+1", range(5));
+        assertEquals("103+1", range(6));
+    }
+
+    @Test
+    void garbage_in_the_last_entries_of_a_record_and_a_second_link_are_ignored() throws BlockException {
+        putChain(3);
+        putMbrEntry(100, 2, EXTENDED, 4, 2);
+        putMbrEntry(102, 3, LINUX, 50, 1);
+        assertEquals("103+1", range(6));
+        assertEquals("105+1", range(7));
+    }
+
+    /// The only partition has 64 sectors. An expected size of 0 means that the command must ask.
+    @ParameterizedTest
+    @CsvSource({
+        // first sector, the device's sector size, offsets of file systems, expected sector size
+        "500, 0, '', 512",
+        "63, 0, '', 512",
+        "8, 0, '', 0",
+        "8, 0, 4096, 512",
+        "63, 0, 258048, 0",
+        "8, 0, 4096 32768, 0",
+        "8, 512, '', 512",
+        "8, 4096, '', 4096",
+        "8, 4096, 4096, 0"
+    })
+    void the_sector_size_of_an_mbr_is_asked_for_only_in_doubt(int first, int device, String contents, int expected)
+            throws BlockException {
+        putMbrEntry(0, 0, LINUX, first, 64);
+        for (String offset : contents.split(" ", -1)) {
+            if (!offset.isEmpty()) {
+                image.put(Integer.parseInt(offset), "XFSB".getBytes(StandardCharsets.US_ASCII));
+            }
+        }
+        if (expected == 0) {
+            BlockException error = assertThrows(BlockException.class, () -> PartitionTable.detect(disk(), device));
+            assertTrue(String.valueOf(error.getMessage()).contains("--sector-size"), error::toString);
+        } else {
+            assertEquals(
+                    64L * expected,
+                    PartitionTable.detect(disk(), device).open(1).size());
+        }
+    }
+
     @ParameterizedTest
     @CsvSource({"1, 5, 0, 2", "1, 5, 700, 2", "1, 5, -1, 2", "0, 131, 1, 1900", "0, 131, 0, 1"})
     void a_loop_a_dangling_link_and_a_misplaced_logical_partition_are_damage(

@@ -3,6 +3,7 @@ package dev.lockstep.cli.backup;
 import dev.lockstep.backup.Manifest;
 import dev.lockstep.backup.Repository;
 import dev.lockstep.backup.Restorer;
+import dev.lockstep.block.open.FormatGuess;
 import dev.lockstep.cli.common.ClusterOption;
 import dev.lockstep.cli.common.DriveClassConverter;
 import dev.lockstep.cli.common.Failure;
@@ -218,6 +219,9 @@ final class RestoreCommand extends RepositoryCommand.WithKey {
             Manifest.Backup backup = match.in(repository);
             Manifest.Disk disk = BackupList.disk(backup, name);
             if (uri == null) {
+                if (format == Restorer.Format.QCOW2) {
+                    FormatGuess.checkNewName(target, "qcow2");
+                }
                 Restorer.Format implied = target.endsWith(".qcow2") ? Restorer.Format.QCOW2 : Restorer.Format.RAW;
                 Restorer.restore(repository, disk, Path.of(target), format == null ? implied : format, force);
             } else {

@@ -63,7 +63,7 @@ final class CreateCommand extends VolumeCommand.Named {
             names = {"-f", "--format"},
             paramLabel = "FMT",
             description =
-                    "The format of --from. Default: detected. Always pass it for a raw disk that a guest has written.")
+                    "The format of --from. Default: raw for *.raw, or else detected. Pass it for any other raw disk that a guest has written.")
     private @Nullable String format;
 
     @Option(

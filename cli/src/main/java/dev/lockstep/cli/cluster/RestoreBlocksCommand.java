@@ -37,7 +37,7 @@ final class RestoreBlocksCommand extends VolumeCommand.Named {
             names = {"-f", "--format"},
             paramLabel = "FMT",
             description =
-                    "The format of --from. Default: detected. Always pass it for a raw disk that a guest has written.")
+                    "The format of --from. Default: raw for *.raw, or else detected. Pass it for any other raw disk that a guest has written.")
     private @Nullable String format;
 
     @Option(names = "--zero", description = "Give their data up, and fill them with zeroes.")

@@ -101,7 +101,7 @@ public final class AgentCommand implements Callable<Integer> {
             names = {"-f", "--format"},
             paramLabel = "FMT",
             description =
-                    "The format of the disks that specify none: once for all disks, or once for each. Default: probed. Specify raw for raw"
+                    "The format of the disks that specify none: once for all disks, or once for each. Default: raw for *.raw, or else probed. Specify raw for other raw"
                             + " disks, because a guest cannot write an image header to a disk that was probed as raw.")
     private List<String> formats = List.of();
 

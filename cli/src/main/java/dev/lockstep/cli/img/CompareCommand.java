@@ -52,7 +52,7 @@ final class CompareCommand implements Callable<Integer> {
     @Option(
             names = {"-F", "--b-format"},
             paramLabel = "FMT",
-            description = "The second image's format. Default: detected.")
+            description = "The second image's format. Default: raw for *.raw, or else detected.")
     private @Nullable String secondFormat;
 
     @Option(

@@ -15,7 +15,7 @@ final class ImageArguments {
     @Option(
             names = {"-f", "--format"},
             paramLabel = "FMT",
-            description = "The image's format. Default: detected.")
+            description = "The image's format. Default: raw for *.raw, or else detected.")
     private @Nullable String format;
 
     @Option(names = "--image-opts", description = "FILE is a list of options, as in driver=raw,file.filename=PATH.")

@@ -4,7 +4,9 @@ import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Urls;
+import dev.lockstep.block.filter.probe.ImageFormat;
 import dev.lockstep.block.open.ChainLimit;
+import dev.lockstep.block.open.FormatGuess;
 import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Option;
@@ -43,13 +45,18 @@ public record ImageFacts(
     /// @param forceShare whether other processes may be writing to it
     public static ImageFacts of(ImageSpec spec, boolean forceShare) throws BlockException {
         Inherited inherited = Images.inherited(true, "writeback", forceShare);
-        try (ContainerFile container = ContainerFile.open(spec, inherited);
+        try (ContainerFile container = ContainerFile.open(spec, inherited, ImageFacts::likelyFormat);
                 HeldImage image = new HeldImage(spec, container, inherited)) {
             FormatFacts facts = image.inspect();
             long bytes = facts == null ? container.gate().size() : facts.bytes();
             return new ImageFacts(
                     spec, container.format(), bytes, image.allocatedBytes(), facts, container.referrer(facts));
         }
+    }
+
+    private static ImageFormat likelyFormat(FormatGuess guess) {
+        guess.logDoubt();
+        return guess.likely();
     }
 
     /// Reads the headers of an image and its backing chain.

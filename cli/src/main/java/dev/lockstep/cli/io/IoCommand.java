@@ -53,7 +53,7 @@ public final class IoCommand implements Callable<Integer> {
     @Option(
             names = {"-f", "--format"},
             paramLabel = "FMT",
-            description = "The image format. Default: probe it.")
+            description = "The image format. Default: raw for *.raw, or else detected.")
     private @Nullable String format;
 
     @Option(names = "--image-opts", description = "FILE is a list of options, as in driver=raw,file.filename=PATH.")

@@ -54,7 +54,7 @@ final class NbdImage {
     @Option(
             names = {"-f", "--format"},
             paramLabel = "FMT",
-            description = "The image format. Default: probe it, and warn if the result is raw.")
+            description = "The image format. Default: raw for *.raw, or else detected.")
     private @Nullable String format;
 
     @Option(
@@ -79,7 +79,7 @@ final class NbdImage {
     @Option(
             names = "--sector-size",
             paramLabel = "BYTES",
-            description = "The sector size of the partition table. Default: detect it for a GPT, and 512 for an MBR.")
+            description = "The sector size of the partition table. Default: the GPT's, the device's, or 512.")
     private Converters.@Nullable Bytes sectorSize;
 
     @Option(

@@ -6,6 +6,7 @@ import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.SideFiles;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.open.BlankCheck;
+import dev.lockstep.block.open.FormatGuess;
 import dev.lockstep.block.open.Formats;
 import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.Inherited;
@@ -125,6 +126,7 @@ final class NewTarget implements Closeable {
             throw new IOException("the new image cannot have the format '%s'%s. Try qcow2"
                     .formatted(format, hasBacking ? ", as it needs a backing image" : ""));
         }
+        FormatGuess.checkNewName(name, format);
         Map<String, Option> kept =
                 new LinkedHashMap<>(old.without("size").without("encrypt").values());
         if (!format.equals(ChildOptions.driver(old))) {

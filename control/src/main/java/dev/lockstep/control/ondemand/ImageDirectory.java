@@ -1,8 +1,10 @@
 package dev.lockstep.control.ondemand;
 
 import dev.lockstep.block.FileCalls;
+import dev.lockstep.block.QemuLink;
 import dev.lockstep.block.file.BriefCalls;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.open.FormatGuess;
 import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
@@ -116,6 +118,7 @@ public final class ImageDirectory implements DiskSource {
         if (common.find("driver") instanceof Option.Text(String format)) {
             return ImageName.withFormat(tree, format);
         }
-        return file.toString().endsWith(".raw") ? ImageName.withFormat(tree, "raw") : tree;
+        // QEMU's probing, which a link keeps, would let a client choose the format.
+        return QemuLink.isUsed() && FormatGuess.isRawName(file.toString()) ? ImageName.withFormat(tree, "raw") : tree;
     }
 }

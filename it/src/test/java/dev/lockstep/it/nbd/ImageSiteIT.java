@@ -27,13 +27,13 @@ class ImageSiteIT {
 
     @Test
     void a_probed_raw_file_has_a_site() throws IOException {
-        Path image = Files.write(directory.resolve("disk.raw"), new byte[1 << 20]);
+        Path image = Files.write(directory.resolve("disk.img"), new byte[1 << 20]);
         try (Lockstep server = serve(List.of("--cache=writethrough"), image);
                 RemoteDevice client = connect(server)) {
             ImageSite site = requireNonNull(client.site());
             assertEquals(FileVersion.of(image), site.inspect(true).version());
             site.openState(4096).close();
-            assertEquals(4096, Files.size(directory.resolve("disk.raw.quorum")));
+            assertEquals(4096, Files.size(directory.resolve("disk.img.quorum")));
         }
     }
 

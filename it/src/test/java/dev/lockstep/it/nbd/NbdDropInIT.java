@@ -240,6 +240,7 @@ class NbdDropInIT {
 
     @Test
     void the_probed_format_warning_matches_qemu_nbd_and_appears_only_for_writable_exports() throws Exception {
+        disk = Files.move(disk, directory.resolve("d.img"));
         Path log = directory.resolve("qemu.log");
         Path qemuSocket = directory.resolve("qemu");
         try (PeerServer qemu = PeerServer.start(qemuSocket, "qemu-nbd", "-k", qemuSocket.toString(), disk.toString())) {

@@ -92,7 +92,37 @@ class PartitionIT {
         String dump = shell("disk=$(losetup -b 4096 -f --show $disk); trap 'losetup -d $disk' EXIT; %s; sfdisk -d $disk"
                 .formatted(isGpt ? GPT : MBR));
         assertServes(dump, 4096, isGpt ? "" : "--sector-size 4k ", isGpt ? 3 : 4);
-        assertRejected("-P 1" + (isGpt ? " --sector-size 512" : ""), "Check the sector size");
+        assertRejected("-P 1 --sector-size 512", "Check the sector size");
+        if (!isGpt) {
+            assertRejected("-P 1", "--sector-size 4096");
+        }
+    }
+
+    /// The device's sector size still applies below an overlay, but not to an image that the device stores.
+    @NeedsRoot
+    @Test
+    void a_device_has_its_own_sector_size_and_its_header_needs_the_format() {
+        String device = shell("losetup -b 4096 -f --show $disk").strip();
+        try {
+            shell("printf ',1M\\n,2M\\n' | sfdisk -q --no-reread --no-tell-kernel " + device);
+            Tool.succeed(words("img create -f qcow2 -F raw -b %s @top.qcow2".formatted(device)));
+            for (String image : List.of(device, "@top.qcow2")) {
+                try (Lockstep server = serve("-r -P 2 " + image)) {
+                    assertEquals(2 * MIB + "\n", shell("nbdinfo --size '%s'".formatted(server.uri())));
+                }
+            }
+
+            shell("disk=small.raw; truncate -s 8M $disk; echo ,3M | sfdisk -q $disk; qemu-img convert -O qcow2 $disk "
+                    + device);
+            String error = Tool.run(words("img convert %s @copy.raw".formatted(device)))
+                    .expectErrorLine();
+            assertTrue(error.contains("which a guest may have written"), error);
+            try (Lockstep server = serve("-r -f qcow2 -P 1 " + device)) {
+                assertEquals(3 * MIB + "\n", shell("nbdinfo --size '%s'".formatted(server.uri())));
+            }
+        } finally {
+            shell("losetup -d " + device);
+        }
     }
 
     private void assertRejected(String options, String fragment) {

@@ -158,7 +158,8 @@ class CommandLineIT {
     @Test
     void a_probed_format_causes_a_warning_and_protects_the_first_sector() throws IOException {
         Path mark = Files.write(directory.resolve("mark"), new byte[] {'Q', 'F', 'I', (byte) 0xfb});
-        try (Lockstep server = Lockstep.start("nbd", "-t", "-k", socket(), disk.toString())) {
+        Path probed = Files.move(disk, directory.resolve("d.img"));
+        try (Lockstep server = Lockstep.start("nbd", "-t", "-k", socket(), probed.toString())) {
             assertTrue(server.errors().contains("probing guessed raw"), server.errors());
             Guest.run(server.uri(), "write -P 1 0 4k");
             String output = Guest.runFailing(server.uri(), "write -s %s 0 512".formatted(mark));

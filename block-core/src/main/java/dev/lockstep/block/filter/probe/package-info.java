@@ -2,7 +2,7 @@
 ///
 /// [ImageFormat] detects a format from the first sector. A raw image has no signature, so a guest could write
 /// another format's header there and have the disk opened next time with backing files of its choice.
-/// [ProbedDevice] rejects such writes.
+/// [ProbedDevice] rejects such writes. `block.open.FormatGuess` decides when a signature counts.
 @NullMarked
 package dev.lockstep.block.filter.probe;
 
