@@ -83,6 +83,8 @@ class ChainCommandsTest {
     @NeedsPeers
     void images_are_found_by_the_relative_backing_names_in_their_overlays() throws Exception {
         Host.run("qemu-img", "create", "-f", "qcow2", directory.resolve("low").toString(), "1M");
+        // A backing file outside its overlay's directory is followed because every user may read it.
+        Files.setAttribute(directory, "unix:mode", 0755);
         Path inner = Files.createDirectory(directory.resolve("inner"));
         Host.run("qemu-img", "create", "-f", "qcow2", "-F", "qcow2", "-b", "../low", inner + "/mid");
         Host.run("qemu-img", "create", "-f", "qcow2", "-F", "qcow2", "-b", "mid", inner + "/top");

@@ -49,6 +49,8 @@ class ChainTest {
     /// the backing file `../base`.
     @BeforeEach
     void makeImages() throws Exception {
+        // A backing file outside its overlay's directory is followed because every user may read it.
+        Files.setAttribute(directory, "unix:mode", 0755);
         Files.createDirectory(directory.resolve("sub"));
         qemuImg("create", "-f", "qcow2", "base", "1M");
         qemuIo("write -P 1 0 1M", "base");

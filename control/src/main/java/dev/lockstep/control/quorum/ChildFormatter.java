@@ -20,6 +20,7 @@ import dev.lockstep.control.node.NodeCommands;
 import dev.lockstep.image.NewImage;
 import dev.lockstep.image.OneFileImage;
 import dev.lockstep.image.OpenImage;
+import dev.lockstep.image.OverlayRecords;
 import dev.lockstep.image.QcowFacts;
 import dev.lockstep.image.QedFacts;
 import dev.lockstep.image.UserObjects;
@@ -48,7 +49,7 @@ public record ChildFormatter(
 
     @FunctionalInterface
     private interface Writer {
-        void write(Gate file) throws IOException;
+        void write(Graph graph, Gate file) throws IOException;
     }
 
     /// Returns the step that creates all formats of an image, the lowest first.
@@ -67,7 +68,7 @@ public record ChildFormatter(
         return () -> {
             below.run();
             try (OpenImage opened = OpenImage.open(file, Inherited.NOTHING, drivers)) {
-                writer.write(opened.connect(false));
+                writer.write(opened.graph(), opened.connect(false));
             }
         };
     }
@@ -90,7 +91,7 @@ public record ChildFormatter(
                 // The copy keeps all passwords, and needs no more space than the model.
                 ByteBuffer copy = ByteBuffer.allocate((int) header.payloadBytes());
                 model.read(0, copy);
-                return file -> {
+                return (_, file) -> {
                     FreshFile.setExactLength(file, header.payloadBytes() + bytes);
                     file.write(0, copy.flip(), WriteFlag.DURABLE);
                 };
@@ -100,7 +101,10 @@ public record ChildFormatter(
                 format,
                 settings(image, model).with("size", new Option.Whole(bytes)),
                 new NewImage.Unchecked(name, objects));
-        return file -> created.write(new OneFileImage(file, name));
+        return (within, file) -> {
+            created.write(new OneFileImage(file, name));
+            OverlayRecords.created(created, name, within, file);
+        };
     }
 
     /// Returns the file of an open image that has the same format and secret, or null.

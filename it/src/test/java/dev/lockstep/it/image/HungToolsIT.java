@@ -38,7 +38,7 @@ class HungToolsIT {
         Process tool = null;
         try {
             await().atMost(Lockstep.RUN_LIMIT).until(() -> Files.exists(directory.resolve("pid")));
-            Peer.run(words("qemu-img create -f qcow2 -u -F raw -b " + uri + " @/top 1M"))
+            Lockstep.run(words("img create -f qcow2 -u -F raw -b " + uri + " @/top 1M"))
                     .expectSuccess();
             Peer.run("qemu-io", "-c", "write 0 64k", "" + directory.resolve("top"))
                     .expectSuccess();

@@ -40,6 +40,8 @@ class NbdQcow2IT {
     /// bitmaps.
     @BeforeEach
     void makeChain() throws IOException {
+        // A backing file outside its overlay's directory is followed because every user may read it.
+        Files.setAttribute(directory, "unix:mode", 0755);
         Files.createDirectory(directory.resolve("sub"));
         base = directory.resolve("base").toString();
         top = directory.resolve("top").toString();
