@@ -388,7 +388,8 @@ class DiskCommandsTest {
                 "img commit%s--image-opts encrypt.key-secret=key,driver=qcow2,file.filename=@mid".formatted(SECRET);
         commands.expect(1, "--decrypt", commit);
         run(commit + " --decrypt");
-        run("img create -f qcow2 -u -b mid -F qcow2 @top 1M");
+        commands.expect(1, "--decrypt", "img create -f qcow2 -u -b mid -F qcow2 @top 1M");
+        run("img create --decrypt -f qcow2 -u -b mid -F qcow2 @top 1M");
         String rebase =
                 "img rebase%s-b base -F raw --image-opts backing.encrypt.key-secret=key,driver=qcow2,file.filename=@top"
                         .formatted(SECRET);

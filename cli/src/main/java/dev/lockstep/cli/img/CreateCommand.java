@@ -1,12 +1,15 @@
 package dev.lockstep.cli.img;
 
+import dev.lockstep.block.QemuLink;
 import dev.lockstep.block.Urls;
+import dev.lockstep.block.graph.EncryptionRule;
 import dev.lockstep.block.open.BlankCheck;
 import dev.lockstep.block.open.Numbers;
 import dev.lockstep.block.open.OriginRecord;
 import dev.lockstep.image.NeededFiles;
 import dev.lockstep.image.NewFile;
 import dev.lockstep.image.NewImage;
+import dev.lockstep.image.NewQcow2;
 import dev.lockstep.image.UserObjects;
 import dev.lockstep.image.switches.NamedImage;
 import dev.lockstep.image.switches.NamedImage.Use;
@@ -69,6 +72,9 @@ final class CreateCommand implements Callable<Integer> {
             description = "Accept a backing file that cannot be opened.")
     private boolean unsafe;
 
+    @Option(names = "--decrypt", description = "Allow an overlay of an encrypted disk to store its data as plain text.")
+    private boolean decrypt;
+
     @Option(
             names = {"-q", "--quiet"},
             description = "Print only errors.")
@@ -101,6 +107,11 @@ final class CreateCommand implements Callable<Integer> {
         NeededFiles needed = new NeededFiles();
         NewBacking below = new NewBacking(file, unsafe, defined, needed);
         NewImage image = NewImage.of(request, below);
+        boolean isEncrypted = image instanceof NewQcow2 qcow2 && qcow2.lock() != null;
+        if (!below.encrypted().isEmpty() && !isEncrypted && !decrypt && !QemuLink.isUsed()) {
+            throw EncryptionRule.refusal(
+                    file, "Pass -f qcow2 -o encrypt.format=luks,encrypt.key-secret=ID to encrypt it, or --decrypt to allow that");
+        }
         if (!quiet) {
             System.out.println(Urls.redact(image.announcement(file)));
         }

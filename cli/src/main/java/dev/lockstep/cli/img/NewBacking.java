@@ -1,16 +1,19 @@
 package dev.lockstep.cli.img;
 
+import dev.lockstep.block.graph.EncryptionRule;
 import dev.lockstep.block.http.HttpFile;
 import dev.lockstep.block.open.ChainLimit;
 import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.NamePolicy;
 import dev.lockstep.block.open.OptionReader;
 import dev.lockstep.block.open.OriginRecord;
+import dev.lockstep.image.FormatFacts;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.NeededFiles;
 import dev.lockstep.image.NewImage;
 import dev.lockstep.image.OpenImage;
 import dev.lockstep.image.UserObjects;
+import java.io.File;
 import java.io.IOException;
 import java.util.ArrayList;
 import java.util.List;
@@ -23,10 +26,11 @@ import org.jspecify.annotations.Nullable;
 /// @param objects the objects that the backing file's options may refer to
 /// @param needed receives the files of the backing chain
 /// @param sources receives the files on web servers that the new image depends on
-record NewBacking(String file, boolean unsafe, UserObjects objects, NeededFiles needed, List<HttpFile> sources)
+/// @param encrypted receives the name of the backing file if its disk is encrypted
+record NewBacking(String file, boolean unsafe, UserObjects objects, NeededFiles needed, List<HttpFile> sources, List<String> encrypted)
         implements NewImage.Context {
     NewBacking(String file, boolean unsafe, UserObjects objects, NeededFiles needed) {
-        this(file, unsafe, objects, needed, new ArrayList<>());
+        this(file, unsafe, objects, needed, new ArrayList<>(), new ArrayList<>());
     }
 
     /// Returns the size of the new image, which defaults to that of the backing file.
@@ -54,6 +58,9 @@ record NewBacking(String file, boolean unsafe, UserObjects objects, NeededFiles 
             }
             if (backing != null) {
                 needed.addUnchecked(spec(backing, format));
+                if (hasEncryptedHeader(spec(backing, format))) {
+                    encrypted.add(backing);
+                }
             }
             return bytes;
         }
@@ -68,9 +75,22 @@ record NewBacking(String file, boolean unsafe, UserObjects objects, NeededFiles 
             }
             ChainLimit.checkAbove(opened.graph(), opened.image());
             needed.add(opened.graph(), opened.image());
+            if (EncryptionRule.isEncrypted(opened.image())) {
+                encrypted.add(backing);
+            }
             NamePolicy.allowAlso(spec(backing, format).text());
             sources.addAll(OriginRecord.validatedSources(opened.graph(), opened.image()));
             return bytes >= 0 ? bytes : opened.connect(true).size();
+        }
+    }
+
+    /// Examines an image that need not be valid, without its key and without connecting to a server.
+    private static boolean hasEncryptedHeader(ImageSpec image) {
+        try {
+            FormatFacts facts = new File(image.text()).exists() ? ImageFacts.of(image, true).known() : null;
+            return facts != null && facts.isEncrypted();
+        } catch (IOException _) {
+            return false;
         }
     }
 
