@@ -43,6 +43,9 @@ class JobCrashIT {
         String more = switch (command) {
             case "block-stream" -> "";
             case "block-commit" -> ", 'top': '%s'".formatted(directory.resolve("middle.qcow2"));
+            // A backup may have been completed before the kill.
+            case "drive-backup" ->
+                ", 'sync': 'full', 'force': true, 'target': '%s'".formatted(directory.resolve("copy"));
             default -> ", 'sync': 'full', 'target': '%s'".formatted(directory.resolve("copy"));
         };
         String arguments = "{'job-id': 'j', 'device': 'disk', 'speed': 8388608%s}"
