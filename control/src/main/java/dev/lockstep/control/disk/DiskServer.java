@@ -76,14 +76,6 @@ public record DiskServer(QmpServer monitor, Names names, NodeCommands nodes, Reg
                 .toList();
     }
 
-    /// Returns the secret of an encrypted image among these.
-    Optional<Option> secret(List<Node> images) {
-        return images.stream()
-                .flatMap(this::parts)
-                .flatMap(it -> secret(nodes.described(it)).stream())
-                .findFirst();
-    }
-
     static Optional<Option> secret(Options image) {
         return Optional.ofNullable(
                         image.find(ChildOptions.driver(image).equals("luks") ? "key-secret" : "encrypt.key-secret"))

@@ -14,6 +14,8 @@ import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.block.qcow2.Qcow2Device;
 import dev.lockstep.control.lookup.NodeNames;
+import dev.lockstep.control.node.CopyClaim;
+import dev.lockstep.control.node.TargetRules;
 import dev.lockstep.control.quorum.ChildFormatter;
 import dev.lockstep.control.quorum.ChildOptions;
 import dev.lockstep.image.NeededFiles;
@@ -71,7 +73,8 @@ final class NewTarget implements Closeable {
         }
         name = request.image();
         storage = ChildOptions.storage(QuorumTree.child(name));
-        claim = new TargetClaim(server, storage, name);
+        claim = new TargetClaim(
+                server, storage, name, new CopyClaim(server.name(chain.getFirst()), ImagePlace.locate(storage)));
         path = Path.of(name).toAbsolutePath();
         partial = Path.of(
                 "%s.%08x.partial".formatted(path, server.name(chain.getFirst()).hashCode()));
@@ -112,7 +115,11 @@ final class NewTarget implements Closeable {
                 Formats.isFormat(ChildOptions.driver(old)) && !top.driver().equals("overlay")
                         ? ChildOptions.driver(old)
                         : "raw";
-        Option secret = request.decrypt() ? null : server.secret(chain).orElse(null);
+        Option secret = request.decrypt()
+                ? null
+                : new TargetRules(server.names(), server.nodes(), server.objects())
+                        .secret(top)
+                        .orElse(null);
         String extension = name.substring(name.lastIndexOf('.') + 1);
         String format = ImageName.hasProtocol(name)
                 ? (secret == null ? "raw" : "luks")
@@ -135,14 +142,9 @@ final class NewTarget implements Closeable {
         Options image = new Options(kept)
                 .with("driver", format)
                 .with("file", old.find("file") instanceof Options file ? file : old);
-        if (secret == null || DiskServer.secret(image).isPresent()) {
-            return image;
-        }
-        return switch (format) {
-            case "luks" -> image.with("key-secret", secret);
-            case "qcow2" -> image.with("encrypt.format", "luks").with("encrypt.key-secret", secret);
-            default -> image;
-        };
+        return secret == null || DiskServer.secret(image).isPresent()
+                ? image
+                : TargetRules.withSecret(image, format, secret);
     }
 
     /// Creates the image, and opens it. A snapshot's overlay gets its backing node only at the switch.
@@ -159,12 +161,12 @@ final class NewTarget implements Closeable {
         if (!ImageName.hasProtocol(name) && (!Files.exists(path, LinkOption.NOFOLLOW_LINKS) || isLinked())) {
             createFile();
         } else {
-            long size = claim.check(top, new BlankCheck(request.force(), "--force", operation));
+            long size = claim.check(new BlankCheck(request.force(), "--force", operation));
             space = NewFile.of(name, Inherited.NOTHING).isResizable() ? space : size;
         }
         empty(ChildOptions.driver(image).equals("raw") ? bytes : 0);
         if (!isNewFile) {
-            claim.take(top);
+            claim.stored().take();
             isClaimed = true;
         }
         Options settings = backing == null
@@ -231,11 +233,9 @@ final class NewTarget implements Closeable {
         }
         try {
             if (Files.notExists(partial)) {
-                // The disk keeps its users, whatever the umask is.
                 SideFiles.createImage(
                         partial,
-                        new NeededFiles().add(server.graph(), chain.getFirst()).sources(),
-                        0);
+                        new NeededFiles().add(server.graph(), chain.getFirst()).sources());
             }
         } catch (IOException e) {
             throw new IOException(
@@ -294,7 +294,7 @@ final class NewTarget implements Closeable {
             Files.deleteIfExists(partial);
         }
         if (isServed) {
-            claim.release();
+            claim.stored().release();
         } else if (isClaimed) {
             operation.note("%s is incomplete, and must not be used as the disk.".formatted(name));
         }
@@ -305,7 +305,7 @@ final class NewTarget implements Closeable {
             server.graph().remove(opened);
             if (isClaimed && Files.isRegularFile(path)) {
                 empty(0);
-                claim.release();
+                claim.stored().release();
             } else if (isClaimed) {
                 claim.seal();
             }
