@@ -281,8 +281,8 @@ class ChainFilesTest extends ImgFixture {
                 "convert @data @base",
                 "create -f qcow2 --object secret,id=s,data=x -b base -F raw"
                         + " -o encrypt.format=luks,encrypt.key-secret=s,encrypt.iter-time=1 @top");
-        assertEquals(1, img("create --force -f qcow2 -u -b top -F qcow2 @base 1M"));
-        succeed("create -f qcow2 -u -b top -F qcow2 @new 1M", "compare @data @base");
+        assertEquals(1, img("create --force --decrypt -f qcow2 -u -b top -F qcow2 @base 1M"));
+        succeed("create --decrypt -f qcow2 -u -b top -F qcow2 @new 1M", "compare @data @base");
     }
 
     @ParameterizedTest

@@ -42,6 +42,11 @@ public sealed interface NewImage permits NewLuks, NewOfFormat, NewOverlay, NewQc
         return null;
     }
 
+    /// Whether the image encrypts its data.
+    default boolean isEncrypted() {
+        return this instanceof NewLuks || (this instanceof NewQcow2 qcow2 && qcow2.lock() != null);
+    }
+
     /// Adds to `spec` the secret that opens the new image, if it is encrypted.
     default ImageSpec unlocked(ImageSpec spec) {
         return spec;

@@ -9,7 +9,6 @@ import dev.lockstep.block.open.OriginRecord;
 import dev.lockstep.image.NeededFiles;
 import dev.lockstep.image.NewFile;
 import dev.lockstep.image.NewImage;
-import dev.lockstep.image.NewQcow2;
 import dev.lockstep.image.UserObjects;
 import dev.lockstep.image.switches.NamedImage;
 import dev.lockstep.image.switches.NamedImage.Use;
@@ -107,10 +106,10 @@ final class CreateCommand implements Callable<Integer> {
         NeededFiles needed = new NeededFiles();
         NewBacking below = new NewBacking(file, unsafe, defined, needed);
         NewImage image = NewImage.of(request, below);
-        boolean isEncrypted = image instanceof NewQcow2 qcow2 && qcow2.lock() != null;
-        if (!below.encrypted().isEmpty() && !isEncrypted && !decrypt && !QemuLink.isUsed()) {
+        if (!below.encrypted().isEmpty() && !image.isEncrypted() && !decrypt && !QemuLink.isUsed()) {
             throw EncryptionRule.refusal(
-                    file, "Pass -f qcow2 -o encrypt.format=luks,encrypt.key-secret=ID to encrypt it, or --decrypt to allow that");
+                    file,
+                    "Pass -f qcow2 -o encrypt.format=luks,encrypt.key-secret=ID to encrypt it, or --decrypt to allow that");
         }
         if (!quiet) {
             System.out.println(Urls.redact(image.announcement(file)));

@@ -27,7 +27,13 @@ import org.jspecify.annotations.Nullable;
 /// @param needed receives the files of the backing chain
 /// @param sources receives the files on web servers that the new image depends on
 /// @param encrypted receives the name of the backing file if its disk is encrypted
-record NewBacking(String file, boolean unsafe, UserObjects objects, NeededFiles needed, List<HttpFile> sources, List<String> encrypted)
+record NewBacking(
+        String file,
+        boolean unsafe,
+        UserObjects objects,
+        NeededFiles needed,
+        List<HttpFile> sources,
+        List<String> encrypted)
         implements NewImage.Context {
     NewBacking(String file, boolean unsafe, UserObjects objects, NeededFiles needed) {
         this(file, unsafe, objects, needed, new ArrayList<>(), new ArrayList<>());
@@ -87,7 +93,8 @@ record NewBacking(String file, boolean unsafe, UserObjects objects, NeededFiles 
     /// Examines an image that need not be valid, without its key and without connecting to a server.
     private static boolean hasEncryptedHeader(ImageSpec image) {
         try {
-            FormatFacts facts = new File(image.text()).exists() ? ImageFacts.of(image, true).known() : null;
+            FormatFacts facts =
+                    new File(image.text()).exists() ? ImageFacts.of(image, true).known() : null;
             return facts != null && facts.isEncrypted();
         } catch (IOException _) {
             return false;

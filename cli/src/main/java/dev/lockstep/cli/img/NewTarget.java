@@ -134,6 +134,6 @@ public record NewTarget(NewImage image, ImageSpec spec, String cache, boolean ha
     }
 
     boolean isEncrypted() {
-        return image instanceof NewLuks || (image instanceof NewQcow2 qcow2 && qcow2.lock() != null);
+        return image.isEncrypted();
     }
 }

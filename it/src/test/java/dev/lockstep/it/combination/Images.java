@@ -75,7 +75,9 @@ final class Images {
     /// Creates an image. Without a backing image, its contents are undefined.
     Image create(String format, int size, @Nullable Image backing, boolean onQuorum) throws Exception {
         Plan plan = plan(format, size, backing, onQuorum);
-        Cli.run("img create -q --force %s -f %s %s %s %d".formatted(Cli.SECRET, format, plan.options, plan.file, size));
+        String consent = backing != null && has("luks") ? "--force --decrypt" : "--force";
+        Cli.run("img create -q %s %s -f %s %s %s %d"
+                .formatted(consent, Cli.SECRET, format, plan.options, plan.file, size));
         storage.preallocateNewFiles();
         return plan.image;
     }
