@@ -77,7 +77,7 @@ public final class BaseRule {
     }
 
     /// Checks an open image. The overlays above it in the same graph are spared: a fleecing image and a secondary's
-    /// buffers receive the old data first, and a commit keeps its chain's data.
+    /// buffers receive the old data first.
     ///
     /// @param written the options that open the image
     public static void check(Graph graph, Node image, Options written) throws BlockException {

@@ -12,6 +12,8 @@ import dev.lockstep.block.Host;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.block.memory.MemoryDevice;
+import dev.lockstep.image.BaseRule;
+import dev.lockstep.image.ImageText;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.Exports;
@@ -118,6 +120,8 @@ class JobRefusalsTest extends WrittenDisk {
                 "{'driver': 'qcow2', 'node-name': 'clone', 'backing': 'source', 'file': {'driver': 'file', 'filename': '%s'}}"
                         .formatted(file("clone")));
         String commit = "'job-id': 'j', 'device': 'disk'";
+        refused("block-commit", commit, "lockstep img release");
+        var _ = BaseRule.release(ImageText.parse(directory + "/mid"), null);
         String reader = "'type': 'nbd', 'id': 'old', 'name': 'old', 'node-name': '%s'".formatted(node);
         if (isReaderFirst) {
             run("block-export-add", "{%s}".formatted(reader));

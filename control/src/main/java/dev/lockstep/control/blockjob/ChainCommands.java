@@ -300,13 +300,12 @@ public final class ChainCommands {
             requireTrustedNames(committed);
         }
         for (Node changed : committed.subList(1, committed.size())) {
-            nodes.requireNoOtherOverlay(changed);
+            // Another overlay gets no old data from a commit, even if it is open in this graph.
+            BaseRule.check(nodes.nodeNames().asChild(changed), filesOf(images));
         }
         Options topOptions = nodes.nodeNames().asChild(top);
         Options baseOptions = nodes.nodeNames().asChild(bottom);
-        List<String> merged = committed.stream()
-                .flatMap(it -> Referrer.of(graph, it).places().stream())
-                .toList();
+        List<String> merged = filesOf(committed);
         Relink freeze = reopenReadWrite(bottom);
         chain = ImageChain.of(graph, device(asked.device()));
         Node base = chain.images().get(images.indexOf(bottom));
@@ -345,6 +344,12 @@ public final class ChainCommands {
         jobs.promise(id, work);
         jobs.guard(id, guard, names);
         jobs.startPromised(id, "commit", terms, work, busy);
+    }
+
+    private List<String> filesOf(List<Node> images) {
+        return images.stream()
+                .flatMap(it -> Referrer.of(graph, it).places().stream())
+                .toList();
     }
 
     /// Fails if only an image's word leads to the base of a commit. A public backing file may only be read.
