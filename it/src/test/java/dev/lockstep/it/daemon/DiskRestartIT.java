@@ -100,7 +100,13 @@ class DiskRestartIT {
 
         String node =
                 "colo secondary --name d --export unix:@nbd --mode sync -f raw --disk @old --listen unix:@data --monitor unix:@node";
-        Lockstep.start(words(node)).close();
+        succeed("img create -f raw @peer 2M");
+        try (Lockstep _ = Lockstep.start(words(node));
+                Lockstep _ = Lockstep.start(words("colo primary --name d -f raw --disk @peer --sync none"
+                        + " --secondary nbd+unix:///d?socket=@data --secondary-monitor unix:@node"
+                        + " --monitor unix:@qmp --export unix:@guest"))) {
+            succeed("colo status --wait --monitor unix:@qmp");
+        }
         for (String command : List.of("nbd -f raw -k @other @old", "io -f raw -c flush @old")) {
             assertTrue(run(command).errors().contains("one copy of a pair"), command);
         }
