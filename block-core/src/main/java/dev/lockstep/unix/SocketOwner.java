@@ -62,14 +62,22 @@ public final class SocketOwner {
 
     /// Returns whether a connection comes from a socket that this process's user or root has open on this host.
     public static boolean isOwnUserOrRoot(InetSocketAddress client, InetSocketAddress server) {
+        Entry found = find(client, server);
+        return found != null && found.inode != 0 && (found.user == OWN_USER || found.user == 0);
+    }
+
+    /// Returns the inode of a connection's socket at the client, or 0 unless that is open on this host.
+    public static long clientInode(InetSocketAddress client, InetSocketAddress server) {
+        Entry found = find(client, server);
+        return found == null ? 0 : found.inode;
+    }
+
+    private static @Nullable Entry find(InetSocketAddress client, InetSocketAddress server) {
         Entry found = query(client, server);
         // Another host must not be able to make the server search.
         boolean isLocal =
                 client.getAddress().isLoopbackAddress() || client.getAddress().equals(server.getAddress());
-        if (isLocal && !hasSockDiag && query(server, client) == null) {
-            found = search(client, server);
-        }
-        return found != null && found.inode != 0 && (found.user == OWN_USER || found.user == 0);
+        return isLocal && !hasSockDiag && query(server, client) == null ? search(client, server) : found;
     }
 
     /// Looks up a connected socket with `sock_diag`.

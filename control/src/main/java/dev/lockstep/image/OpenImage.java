@@ -54,6 +54,7 @@ public final class OpenImage implements AutoCloseable, BitmapBridge {
     private Node top;
     private final List<String> guessedRaw;
     private final Deque<AutoCloseable> layers = new ArrayDeque<>();
+    private final Map<Node, Options> coverOptions = new HashMap<>();
     private final List<Gate> roots = new CopyOnWriteArrayList<>();
 
     /// Opens an image of any format, with all the files and servers that it or its options name.
@@ -122,11 +123,7 @@ public final class OpenImage implements AutoCloseable, BitmapBridge {
             defaulted = defaulted.with(option.getKey(), option.getValue());
         }
         Map<Node, Options> all = new HashMap<>(opened.options());
-        for (AutoCloseable layer : layers) {
-            if (layer instanceof Opened cover) {
-                all.putAll(cover.options());
-            }
-        }
+        all.putAll(coverOptions);
         all.put(image, defaulted);
         return all;
     }
@@ -237,6 +234,7 @@ public final class OpenImage implements AutoCloseable, BitmapBridge {
     public void cover(Options tree) throws BlockException {
         Opened opened = registry.open(graph, tree.with("file", top.name()), defaults);
         layers.push(opened);
+        coverOptions.putAll(opened.options());
         top = opened.root();
     }
 
@@ -246,7 +244,7 @@ public final class OpenImage implements AutoCloseable, BitmapBridge {
         Gate backing = graph.connect(top, true);
         BlockDevice changes;
         try {
-            changes = store.create("snapshot", backing.size());
+            changes = store.encryptedLike(top).create("snapshot", backing.size());
         } catch (BlockException e) {
             graph.disconnect(backing);
             throw e;

@@ -63,17 +63,40 @@ public interface Exports {
     ///
     /// @hidden
     interface Session extends Exports {
-        /// Names the client as `ip-ADDRESS` or `uid-NUMBER`, and as `tls-IDENTITY` once it has proved that.
-        void identify(String client);
-
         /// Releases the export that the connection has used. Its last request has completed.
         void close();
+    }
+
+    /// The other end of a [Session]'s connection. Thread-safe.
+    ///
+    /// @hidden
+    interface Peer {
+        /// Returns `ip-ADDRESS`, or `uid-NUMBER` on a Unix socket. Several clients may have the same origin.
+        String origin();
+
+        /// Returns the identity that the client has proved with TLS, or an empty string.
+        String tlsIdentity();
+
+        /// Returns the process that has connected, or null if it is unknown, as on another host. It may block.
+        @Nullable
+        ProcessHandle process();
+
+        /// Returns whether the other end has provably been open at or after a time. It blocks for up to 2 s.
+        ///
+        /// @param sinceNanos a value of [System#nanoTime]
+        boolean responds(long sinceNanos) throws InterruptedException;
+
+        /// Returns whether the handshake has been completed.
+        boolean hasOpenedExport();
+
+        /// Returns whether the client has sent `NBD_CMD_DISC`.
+        boolean hasDisconnectedCleanly();
     }
 
     /// Returns the session in which a new connection looks up exports, or null if it uses this object.
     ///
     /// @hidden
-    default @Nullable Session openSession() {
+    default @Nullable Session openSession(Peer peer) {
         return null;
     }
 

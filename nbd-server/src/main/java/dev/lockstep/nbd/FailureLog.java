@@ -2,6 +2,7 @@ package dev.lockstep.nbd;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.NegativeAnswer;
+import dev.lockstep.block.QuotaExceeded;
 import java.time.Duration;
 import java.util.HashMap;
 import java.util.List;
@@ -97,10 +98,12 @@ public final class FailureLog {
     /// @param operation what has failed, as in `cannot resize a.raw`; it is a part of the kind
     public void failed(String operation, Throwable cause) {
         if (cause instanceof BlockException e) {
+            String remedy =
+                    QuotaExceeded.isCauseOf(e) ? "raise --overlay-limit, or reset that overlay" : remedy(e.kind());
             write(
                     Level.WARN,
                     List.of(operation, e.kind()),
-                    () -> "%s: %s; %s".formatted(operation, e.getMessage(), remedy(e.kind())),
+                    () -> "%s: %s; %s".formatted(operation, e.getMessage(), remedy),
                     null);
         } else if (cause instanceof OutOfMemoryError) {
             write(

@@ -12,6 +12,7 @@ import dev.lockstep.block.Extent;
 import dev.lockstep.block.PagePipe;
 import dev.lockstep.block.Pending;
 import dev.lockstep.block.Placing;
+import dev.lockstep.block.QuotaExceeded;
 import dev.lockstep.block.WriteFlag;
 import java.nio.ByteBuffer;
 import java.util.List;
@@ -357,7 +358,9 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
         }
         if (bytes > limitBytes) {
             throw new BlockException(
-                    Kind.NO_SPACE, "%s: it is limited to %d bytes".formatted(description(), limitBytes));
+                    Kind.NO_SPACE,
+                    "%s: it is limited to %d bytes".formatted(description(), limitBytes),
+                    new QuotaExceeded());
         }
         if (!(target.device() instanceof Resizable resizable)) {
             throw new BlockException(Kind.NO_SPACE, "%s: it cannot grow".formatted(description()));

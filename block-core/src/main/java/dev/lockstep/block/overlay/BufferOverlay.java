@@ -2,7 +2,6 @@ package dev.lockstep.block.overlay;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
-import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.Capabilities.Support;
 import dev.lockstep.block.Extent;
@@ -430,13 +429,7 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
         place.reserve(cluster(start), clusterAfter(end));
         long charge = missingBytes(start, end);
         if (!budget.reserve(charge)) {
-            throw BlockException.at(
-                    Kind.NO_SPACE,
-                    this,
-                    operation,
-                    start,
-                    end - start,
-                    "the buffers are full, %d of %d bytes are in use".formatted(budget.used(), budget.limit()));
+            throw budget.exhausted(this, operation, start, end - start);
         }
         return charge;
     }

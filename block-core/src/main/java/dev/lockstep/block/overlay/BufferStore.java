@@ -4,14 +4,24 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.FileCalls;
+import dev.lockstep.block.Units;
+import dev.lockstep.block.crypto.CipherSpec;
+import dev.lockstep.block.crypto.SectorCipher;
 import dev.lockstep.block.file.CacheMode;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.FileOptions;
 import dev.lockstep.block.file.SideFiles;
+import dev.lockstep.block.filter.FilterDevice;
+import dev.lockstep.block.graph.EncryptionRule;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.luks.LuksDevice;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.security.SecureRandom;
+import java.util.List;
 import java.util.UUID;
 import org.jspecify.annotations.Nullable;
 
@@ -20,6 +30,27 @@ import org.jspecify.annotations.Nullable;
 public interface BufferStore {
     /// Creates an empty sparse store of `size` bytes.
     BlockDevice create(String name, long size) throws BlockException;
+
+    /// Returns a source for the changes to a disk. If that is encrypted, so is each store, with a random key that is
+    /// only in memory. Its size is then rounded up to whole sectors.
+    ///
+    /// @hidden
+    default BufferStore encryptedLike(Node disk) {
+        if (!EncryptionRule.isEncrypted(disk)) {
+            return this;
+        }
+        return (name, size) -> {
+            byte[] key = new byte[CipherSpec.AES_XTS.keyBytes().getLast()];
+            new SecureRandom().nextBytes(key);
+            BlockDevice file = create(name, Math.ceilDiv(size, Units.SECTOR_BYTES) * Units.SECTOR_BYTES);
+            return new FilterDevice(LuksDevice.whole(new Gate(file), new SectorCipher(CipherSpec.AES_XTS, key))) {
+                @Override
+                public void close() throws BlockException {
+                    file.close();
+                }
+            };
+        };
+    }
 
     /// Returns a source of stores in RAM, outside the Java heap.
     static BufferStore inMemory() {
@@ -41,6 +72,7 @@ public interface BufferStore {
             Path path = directory.resolve("%s.%s.buffer".formatted(name, UUID.randomUUID()));
             try {
                 FileCalls.run(() -> SideFiles.createDirectories(directory, image));
+                SideFiles.createImage(path, List.of());
                 FileOptions options =
                         FileOptions.of(path).with(CacheMode.UNSAFE).with(FileOptions.Locking.OFF);
                 FileDevice store = FileDevice.create(options, bytes);

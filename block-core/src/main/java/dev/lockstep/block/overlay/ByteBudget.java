@@ -1,5 +1,9 @@
 package dev.lockstep.block.overlay;
 
+import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.QuotaExceeded;
 import java.util.concurrent.atomic.AtomicLong;
 
 /// A limit on the bytes that one or more buffers hold together. Thread-safe.
@@ -10,10 +14,16 @@ public final class ByteBudget {
     private final long limit;
     private final long warningLevel;
     private final Runnable warning;
+    private final boolean isQuota;
     private final AtomicLong used = new AtomicLong();
 
     /// A budget of `limit` bytes.
     public ByteBudget(long limit, Runnable warning) {
+        this(limit, warning, false);
+    }
+
+    private ByteBudget(long limit, Runnable warning, boolean isQuota) {
+        this.isQuota = isQuota;
         this.limit = limit;
         this.warningLevel = limit / 5 * 4;
         this.warning = warning;
@@ -22,6 +32,20 @@ public final class ByteBudget {
     /// A budget that is never exceeded.
     public static ByteBudget unlimited() {
         return new ByteBudget(Long.MAX_VALUE, () -> {});
+    }
+
+    /// Returns a client's own budget, whose exhaustion is not a failure of the server.
+    ///
+    /// @hidden
+    public static ByteBudget quota(long limit) {
+        return new ByteBudget(limit, () -> {}, true);
+    }
+
+    /// Returns the error of a request for which [#reserve] has failed.
+    BlockException exhausted(BlockDevice device, String operation, long offset, long length) {
+        String reason = "the buffers are full, %d of %d bytes are in use".formatted(used(), limit);
+        BlockException full = BlockException.at(Kind.NO_SPACE, device, operation, offset, length, reason);
+        return isQuota ? new BlockException(Kind.NO_SPACE, full.getMessage(), new QuotaExceeded()) : full;
     }
 
     /// How many bytes may be used.

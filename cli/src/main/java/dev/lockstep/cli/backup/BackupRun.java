@@ -76,6 +76,7 @@ final class BackupRun {
 
     private Instant time = Instant.EPOCH;
     private @Nullable String thawFailure;
+    private List<String> omitted = List.of();
 
     /// @param repository if it has a key, the backup is encrypted
     /// @param report receives progress, and the reason for a full backup
@@ -106,9 +107,11 @@ final class BackupRun {
         repository.cleanUp();
         repository.checkKey();
         objects.removeJobs();
+        DiskSelection selection = DiskSelection.open(server, request.disks());
+        omitted = selection.failures();
         Map<String, JsonNode> nodes = server.nodes();
         List<Source> sources = pair == null
-                ? Source.ofExports(server, nodes, request.disks(), request.assumeUnchanged())
+                ? Source.ofExports(server, nodes, selection.names(), request.assumeUnchanged())
                 : List.of(Source.ofPair(server, pair, nodes, request.assumeUnchanged()));
         checkEncryption(sources, nodes);
         List<Source.Part> parts =
@@ -171,6 +174,11 @@ final class BackupRun {
     @Nullable
     String thawFailure() {
         return thawFailure;
+    }
+
+    /// Returns a message for each disk that [#run] has left out because the server cannot open it.
+    List<String> omitted() {
+        return omitted;
     }
 
     /// Adds the new bitmaps on each secondary, and returns the monitors of those on which that was possible.

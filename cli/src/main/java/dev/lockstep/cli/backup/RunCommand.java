@@ -44,7 +44,8 @@ final class RunCommand extends RepositoryCommand.WithKey {
     @Option(
             names = "--disk",
             paramLabel = "NAME",
-            description = "Back up this export ID or node; repeatable. Default: every export.")
+            description =
+                    "Back up this export ID or node; repeatable. Default: every export, including the images and kept overlays that have no client.")
     private List<String> disks = new ArrayList<>();
 
     @Option(names = "--full", description = "Take a full backup even if an incremental one is possible.")
@@ -140,6 +141,9 @@ final class RunCommand extends RepositoryCommand.WithKey {
                 if (!losses.isEmpty()) {
                     throw new IOException(String.join("; ", losses)
                             + ". Everything else is backed up; rewrite or restore these blocks");
+                }
+                if (!run.omitted().isEmpty()) {
+                    throw new IOException(String.join("; ", run.omitted()) + ". The other disks are backed up");
                 }
             }
         }

@@ -72,6 +72,13 @@ public record CalledAs(String name) {
         return isQemuName();
     }
 
+    /// Returns whether a server may outlast the broken connection of its last client. Scripts wait for qemu-nbd's exit.
+    ///
+    /// @hidden
+    public boolean awaitsReconnect() {
+        return !isQemuName();
+    }
+
     /// Returns whether a server prints a `ready:` line.
     public boolean announces() {
         return !isQemuName();

@@ -12,6 +12,7 @@ import dev.lockstep.cli.server.EarlyEnd;
 import dev.lockstep.cli.server.PidFile;
 import dev.lockstep.cli.server.ServerProcess;
 import dev.lockstep.control.ondemand.DiskSource;
+import dev.lockstep.control.ondemand.HoldCommand;
 import dev.lockstep.control.ondemand.ImageDirectory;
 import dev.lockstep.control.ondemand.ImageOpener;
 import dev.lockstep.control.ondemand.OnDemandExports;
@@ -76,7 +77,7 @@ import picocli.CommandLine.Spec;
             "  lockstep nbd -f raw -r -t -e 0 -x data -b 127.0.0.1 -p 0 /dev/vdb",
             "  lockstep nbd -c /dev/nbd0 -P 2 disk.qcow2          partition 2 as a block device",
             "  lockstep nbd --directory images                    every image in a directory",
-            "  lockstep nbd --keep-overlays clients template.raw   a private overlay for each client",
+            "  lockstep nbd -x root --keep-overlays clients t.raw   an overlay for each root/NAME",
             "  lockstep nbd -L -k /tmp/d.sock                     list a server's exports",
             "  nbdinfo -- [ lockstep nbd -f raw d.raw ]           started by the client",
             "  lockstep nbd -f raw --degrade no-structured,no-zeroes d.raw    imitate an old server",
@@ -350,8 +351,10 @@ public final class NbdCommand implements Callable<Integer> {
         Duration timeout = options.handshakeDeadline().dividedBy(5).multipliedBy(4);
         try {
             var settings = new Settings(description == null ? "" : description, minimumBlock, allocationDepth, timeout);
-            onDemandExports = new OnDemandExports(source, opener, settings);
-            return onDemandExports;
+            OnDemandExports exports = new OnDemandExports(source, opener, settings);
+            onDemandExports = exports;
+            monitor.register(HoldCommand.of(() -> exports, onDemand.hasOverlays() ? NbdMonitor.EXPORT : ""));
+            return exports;
         } catch (IllegalArgumentException e) {
             throw new UsageError(String.valueOf(e.getMessage()));
         }
@@ -396,7 +399,7 @@ public final class NbdCommand implements Callable<Integer> {
         if (background) {
             Detached.ready(isVerbose());
         }
-        monitor.awaitEnd(() -> listening.awaitEnd(server));
+        monitor.awaitEnd(() -> listening.awaitEnd(server, image.reconnectTime()));
     }
 
     private void close(

@@ -10,6 +10,7 @@ import dev.lockstep.block.open.Inherited.DetectZeroes;
 import dev.lockstep.block.open.Option.Whole;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.block.overlay.BufferStore;
+import dev.lockstep.cli.common.CalledAs;
 import dev.lockstep.cli.common.Converters;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.control.Daemon;
@@ -25,6 +26,7 @@ import dev.lockstep.nbd.MarkedBytes;
 import dev.lockstep.nbd.MetaContext;
 import java.io.IOException;
 import java.nio.file.Path;
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
@@ -90,7 +92,7 @@ final class NbdImage {
     @Option(
             names = {"-s", "--snapshot"},
             description =
-                    "Do not modify FILE. Writes go to a temporary file in TMPDIR or /var/tmp, and are discarded on exit.")
+                    "Do not modify FILE. Writes go to a temporary file in TMPDIR or /var/tmp, and are discarded on exit. Without -t, the server waits a minute for a client whose connection has broken.")
     private boolean snapshot;
 
     @Option(
@@ -147,6 +149,12 @@ final class NbdImage {
     /// Whether the disk's export is read-only.
     boolean readOnly() {
         return readOnly || internalSnapshot != null || isTemplate;
+    }
+
+    /// Returns how long a server without `-t` waits for a client whose connection has broken. With `-s`, its exit
+    /// discards that client's writes.
+    Duration reconnectTime() {
+        return snapshot && !readOnly() && CalledAs.PROCESS.awaitsReconnect() ? Duration.ofMinutes(1) : Duration.ZERO;
     }
 
     /// Returns the metadata contexts of the bitmaps that `-B` names.

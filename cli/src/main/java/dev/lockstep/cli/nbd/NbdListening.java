@@ -232,7 +232,9 @@ final class NbdListening {
     }
 
     /// Blocks until the server is ready to exit.
-    void awaitEnd(NbdServer server) throws IOException, InterruptedException {
+    ///
+    /// @param reconnectTime how long to wait for the last client if its connection has broken
+    void awaitEnd(NbdServer server, Duration reconnectTime) throws IOException, InterruptedException {
         if (stdio) {
             StandardStreams.serve(server);
             return;
@@ -240,7 +242,7 @@ final class NbdListening {
         if (persistent) {
             new CountDownLatch(1).await();
         }
-        server.awaitLastClient();
+        server.awaitLastClient(reconnectTime);
     }
 
     /// As with qemu-nbd, a unix socket is chosen over a port.

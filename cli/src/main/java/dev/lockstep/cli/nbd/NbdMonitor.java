@@ -6,6 +6,7 @@ import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cli.server.MetricsOption;
 import dev.lockstep.cli.server.ServerProcess;
 import dev.lockstep.control.Daemon;
+import dev.lockstep.control.command.Command;
 import dev.lockstep.control.node.StartNodes;
 import dev.lockstep.image.OpenImage;
 import dev.lockstep.image.UserObjects;
@@ -27,7 +28,7 @@ import picocli.CommandLine.Option;
 /// The `--monitor` option of `lockstep nbd`: a storage daemon monitor whose graph contains the disk.
 final class NbdMonitor implements Closeable {
     /// The export's name in monitor commands.
-    private static final String EXPORT = "disk";
+    static final String EXPORT = "disk";
 
     @Option(
             names = "--monitor",
@@ -89,6 +90,13 @@ final class NbdMonitor implements Closeable {
         if (running != null) {
             image.options().forEach(running.daemon()::describe);
             image.leaveToGraph();
+        }
+    }
+
+    /// Adds a command to the monitor, if there is one.
+    void register(Command<?> command) {
+        if (running != null) {
+            command.register(running.server());
         }
     }
 

@@ -1,10 +1,13 @@
 package dev.lockstep.cli.nbd;
 
+import dev.lockstep.block.graph.EncryptionRule;
 import dev.lockstep.cli.common.Converters;
 import dev.lockstep.cli.common.UsageError;
-import dev.lockstep.control.ondemand.ClientOverlays;
 import dev.lockstep.control.ondemand.DiskSource;
 import dev.lockstep.control.ondemand.ImageOpener;
+import dev.lockstep.control.ondemand.KeptOverlays;
+import dev.lockstep.control.ondemand.OverlaySettings;
+import dev.lockstep.control.ondemand.TemporaryOverlays;
 import dev.lockstep.image.OpenImage;
 import dev.lockstep.nbd.Degradation;
 import dev.lockstep.nbd.Export;
@@ -14,6 +17,7 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.EnumSet;
 import java.util.Set;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Option;
 import picocli.CommandLine.ParseResult;
@@ -33,16 +37,27 @@ final class NbdOnDemand {
 
     @Option(
             names = "--temporary-overlays",
-            description = "Do not modify FILE. Each connection writes to its own temporary file in TMPDIR or /var/tmp, "
-                    + "which is discarded when it ends. Implies -t and -e 0.")
+            description = "Do not modify FILE. Each client writes to its own temporary file in TMPDIR or /var/tmp, "
+                    + "which is discarded when it disconnects cleanly or the server exits. Implies -t and -e 0.")
     private boolean temporary;
 
     @Option(
             names = "--keep-overlays",
             paramLabel = "DIR",
             description = "Do not modify FILE. Each client writes to its own qcow2 file in DIR, which is named after "
-                    + "its TLS identity or else its address. Implies -t and -e 0.")
+                    + "its TLS identity, or after the NAME with which it connects to EXPORT/NAME. Implies -t and -e 0.")
     private @Nullable Path kept;
+
+    @Option(
+            names = "--identify-by-address",
+            description = "Identify an overlay's client that has neither a TLS identity nor a name by its IP address, "
+                    + "or on a Unix socket by its user. Clients with the same address or user share one overlay.")
+    private boolean byAddress;
+
+    @Option(
+            names = "--decrypt",
+            description = "Allow --keep-overlays to store the data of an encrypted disk as plain text.")
+    private boolean decrypt;
 
     @Option(
             names = "--overlay-limit",
@@ -66,11 +81,24 @@ final class NbdOnDemand {
         if (limit != null && !hasOverlays()) {
             throw new UsageError("--overlay-limit needs --temporary-overlays or --keep-overlays as well");
         }
+        if (byAddress && !hasOverlays()) {
+            throw new UsageError("--identify-by-address needs --temporary-overlays or --keep-overlays as well");
+        }
+        if (decrypt && kept == null) {
+            throw new UsageError("--decrypt needs --keep-overlays as well");
+        }
         if (limit != null && limit.count() < LIMIT_BYTES_MIN) {
             throw new UsageError("--overlay-limit must be 1M or more");
         }
         if (kept != null && !(Files.isDirectory(kept) && Files.isWritable(kept))) {
             throw new UsageError("--keep-overlays: %s is not a writable directory; create or mount it".formatted(kept));
+        }
+        if (kept != null
+                && Stream.of("-x", "--tls-creds", "--identify-by-address").noneMatch(given::hasMatchedOption)) {
+            throw new UsageError(
+                    "--keep-overlays cannot identify its clients. Pass -x EXPORT and connect each client to"
+                            + " EXPORT/NAME, or use --tls-creds. If each client has its own address or user, as the overlays"
+                            + " ip-*.qcow2 and uid-*.qcow2 require, pass --identify-by-address");
         }
     }
 
@@ -82,7 +110,7 @@ final class NbdOnDemand {
         }
     }
 
-    /// A second connection to a temporary overlay would get another disk.
+    /// An anonymous client's second connection to a temporary overlay would get another disk.
     ServerOptions applyTo(ServerOptions options) {
         Set<Degradation> omitted = EnumSet.of(Degradation.NO_MULTI_CONN);
         omitted.addAll(options.degradations());
@@ -90,7 +118,16 @@ final class NbdOnDemand {
     }
 
     DiskSource overlays(OpenImage image, Export template, ImageOpener opener) throws IOException {
-        ClientOverlays overlays = new ClientOverlays(template, opener, limit == null ? Long.MAX_VALUE : limit.count());
-        return kept == null ? overlays.temporary(NbdImage.temporaryStore()) : overlays.kept(kept, image);
+        var settings = new OverlaySettings(template, opener, limit == null ? Long.MAX_VALUE : limit.count(), byAddress);
+        if (kept == null) {
+            return new TemporaryOverlays(settings, NbdImage.temporaryStore());
+        }
+        if (!decrypt) {
+            EncryptionRule.checkPlainTarget(
+                    settings.templateNode(),
+                    "the overlays in " + kept,
+                    EncryptionRule.DECRYPT_OPTION + ", or use --temporary-overlays, which are encrypted");
+        }
+        return new KeptOverlays(settings, kept, image);
     }
 }

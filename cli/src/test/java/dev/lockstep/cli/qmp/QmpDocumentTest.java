@@ -20,6 +20,8 @@ import dev.lockstep.colo.vm.Supervisor;
 import dev.lockstep.colo.vm.VmCommands;
 import dev.lockstep.control.Daemon;
 import dev.lockstep.control.command.Command;
+import dev.lockstep.control.ondemand.HoldCommand;
+import dev.lockstep.control.ondemand.OnDemandExports;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.ArgumentType.ListOf;
 import dev.lockstep.qmp.ArgumentType.Structure;
@@ -58,7 +60,7 @@ class QmpDocumentTest {
     private final StringBuilder document = new StringBuilder("""
         # QMP commands
 
-        This page lists the monitor commands of the [daemon](#daemon), a [pair's node](#pair), a [virtual machine](#virtual-machine), a [cluster's host](#cluster),
+        This page lists the monitor commands of the [daemon](#daemon), a [directory's server](#directory-and-overlays), a [pair's node](#pair), a [virtual machine](#virtual-machine), a [cluster's host](#cluster),
         the [hub](#hub) and the [agent](#agent). `QmpDocumentTest` generates it from their declarations and their replies. [monitoring.md](monitoring.md#events) lists the events.
 
         A type in brackets is a list. A command succeeds with `{"return": REPLY}`, or fails with `{"error": {"class": ..., "desc": ...}}`. One of Lockstep's own commands
@@ -79,6 +81,11 @@ class QmpDocumentTest {
                         [daemon.md](daemon.md) shows how to use them.\
                         """, monitor.commands(), name -> replies.getOrDefault(name, ""));
             }
+            section(
+                    "Directory and overlays",
+                    "`lockstep nbd` with [a directory or private overlays](many-clients.md) has this command in addition to the daemon's.",
+                    types(List.of(HoldCommand.of(Optional.<OnDemandExports>empty()::orElseThrow, ""))),
+                    _ -> "");
             section(
                     "Pair",
                     "A node of a [pair](replication.md) has these commands in addition to the daemon's.",

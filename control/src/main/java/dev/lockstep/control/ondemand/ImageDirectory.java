@@ -11,12 +11,14 @@ import dev.lockstep.block.open.Options;
 import dev.lockstep.image.BaseRule;
 import dev.lockstep.image.Drivers;
 import dev.lockstep.image.switches.NamedImage;
+import dev.lockstep.nbd.Exports.Peer;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.InvalidPathException;
 import java.nio.file.Path;
 import java.nio.file.attribute.BasicFileAttributes;
 import java.time.Duration;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.regex.Pattern;
 import java.util.stream.Stream;
@@ -65,16 +67,29 @@ public final class ImageDirectory implements DiskSource {
 
     private boolean isListed(String name) {
         try {
-            return find(name, "") != null;
+            return find(name) != null;
         } catch (IOException _) {
             // The cause is logged when a client asks for this name.
             return false;
         }
     }
 
-    /// The key is the file's identity, so links share an image, and a replaced file is opened again.
     @Override
-    public @Nullable Disk find(String name, String client) throws IOException {
+    public List<Disk> storedDisks() throws IOException {
+        List<Disk> disks = new ArrayList<>();
+        for (String name : names()) {
+            Stream.ofNullable(find(name)).forEach(disks::add);
+        }
+        return disks;
+    }
+
+    @Override
+    public @Nullable Disk find(String name, Peer peer) throws IOException {
+        return find(name);
+    }
+
+    /// The key is the file's identity, so links share an image, and a replaced file is opened again.
+    private @Nullable Disk find(String name) throws IOException {
         if (EXCLUDED.matcher(name).matches()) {
             return null;
         }

@@ -17,6 +17,7 @@ import dev.lockstep.nbd.FailureLog;
 import dev.lockstep.nbd.MetaContext;
 import dev.lockstep.nbd.NbdProtocol;
 import dev.lockstep.nbd.OptionReply;
+import dev.lockstep.qmp.Caller;
 import java.io.Closeable;
 import java.io.Flushable;
 import java.io.IOException;
@@ -26,6 +27,7 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import java.util.TreeMap;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
@@ -41,6 +43,9 @@ import org.jspecify.annotations.Nullable;
 public final class OnDemandExports implements Exports, Closeable {
     /// How long a stopping server waits for the disks that are still opening. They have no writes to lose.
     private static final Duration STOP_TIMEOUT = Duration.ofSeconds(5);
+
+    /// How long [#hold] waits for all of its disks, each of which may derive a key for seconds.
+    private static final Duration HOLD_TIMEOUT = Duration.ofMinutes(5);
 
     private final DiskSource source;
     private final Graph graph;
@@ -59,6 +64,9 @@ public final class OnDemandExports implements Exports, Closeable {
 
     /// The top node of each open disk, by its key. A job keeps it open after its last client has left.
     private final Map<Object, Node> nodes = new ConcurrentHashMap<>();
+
+    /// Each releases the instances of one call of [#hold].
+    private final Set<Runnable> holds = ConcurrentHashMap.newKeySet();
 
     private volatile @Nullable IOException closeFailure;
 
@@ -100,8 +108,48 @@ public final class OnDemandExports implements Exports, Closeable {
     }
 
     @Override
-    public Session openSession() {
-        return new ClientSession();
+    public Session openSession(Peer peer) {
+        return new ClientSession(peer);
+    }
+
+    /// Opens the disks that exist without a client, and keeps them open until a client of the monitor has left.
+    ///
+    /// @param wanted their IDs; empty for all. Other names are ignored
+    /// @return why a disk is not open, by its ID
+    public Map<String, String> hold(List<String> wanted, Caller caller) throws IOException {
+        List<Instance> held = source.storedDisks().stream()
+                .filter(disk -> wanted.isEmpty() || wanted.contains(disk.id()))
+                .map(disk -> acquire(disk, disk.id()))
+                .toList();
+        Runnable release = () -> held.forEach(Instance::release);
+        holds.add(release);
+        caller.whenGone(() -> endHold(release));
+        long deadline = System.nanoTime() + HOLD_TIMEOUT.toNanos();
+        Map<String, String> failures = new TreeMap<>();
+        for (Instance instance : held) {
+            if (!await(instance.opened, deadline - System.nanoTime()) || instance.export == null) {
+                failures.put(instance.disk.id(), instance.failure);
+            }
+        }
+        return failures;
+    }
+
+    private void endHold(Runnable release) {
+        if (holds.remove(release)) {
+            release.run();
+        }
+    }
+
+    private Instance acquire(DiskSource.Disk disk, String name) {
+        return newest.compute(disk.key(), (_, previous) -> {
+            if (previous != null && previous.join()) {
+                return previous;
+            }
+            Instance instance = new Instance(disk);
+            instances.add(instance);
+            Thread.startVirtualThread(() -> instance.open(name, previous));
+            return instance;
+        });
     }
 
     /// Lists the disks for a [dev.lockstep.block.Shutdown].
@@ -114,6 +162,8 @@ public final class OnDemandExports implements Exports, Closeable {
     /// @throws IOException if a disk has failed to flush or to close, now or earlier
     @Override
     public void close() throws IOException {
+        source.close();
+        holds.forEach(this::endHold);
         long deadline = System.nanoTime() + STOP_TIMEOUT.toNanos();
         for (Instance instance : instances) {
             if (await(instance.opened, deadline - System.nanoTime())) {
@@ -145,6 +195,9 @@ public final class OnDemandExports implements Exports, Closeable {
 
         /// Null unless the opening has succeeded.
         volatile @Nullable Export export;
+
+        /// Why there is no export.
+        volatile String failure = "its image does not respond; check its drive or server";
 
         private String id = "";
 
@@ -186,8 +239,10 @@ public final class OnDemandExports implements Exports, Closeable {
                 }
                 export = made;
             } catch (IOException e) {
-                warn(disk.id(), FileErrors.describe(e));
+                failure = FileErrors.describe(e);
+                warn(disk.id(), failure);
             } catch (RuntimeException e) {
+                failure = e.toString();
                 log.failed("cannot open export '%s'".formatted(disk.id()), e);
             } finally {
                 opened.countDown();
@@ -229,56 +284,46 @@ public final class OnDemandExports implements Exports, Closeable {
     /// Holds the disk that a connection has last asked for, so that all options of its handshake find one export.
     private final class ClientSession implements Session {
         private long deadlineNanos = System.nanoTime() + settings.timeout().toNanos();
-        private String client = "";
+        private final Peer peer;
         private @Nullable Instance held;
         private String heldName = "";
+        private String heldIdentity = "";
 
-        @Override
-        public void identify(String client) {
-            close();
-            this.client = client;
+        ClientSession(Peer peer) {
+            this.peer = peer;
         }
 
         @Override
         public Answer resolve(String name) {
             try {
                 Instance instance = held;
-                if (instance == null || !name.equals(heldName)) {
+                if (instance == null || !name.equals(heldName) || !heldIdentity.equals(peer.tlsIdentity())) {
                     close();
-                    DiskSource.Disk disk = source.find(name, client);
+                    DiskSource.Disk disk = source.find(name, peer);
                     if (disk == null) {
                         return Refused.absent(name);
                     }
                     instance = acquire(disk, name);
                     held = instance;
                     heldName = name;
+                    heldIdentity = peer.tlsIdentity();
                 }
                 if (!await(instance.opened, deadlineNanos - System.nanoTime())) {
-                    warn(
-                            instance.disk.id(),
-                            "its image does not respond; check its drive or server, or raise --handshake-limit");
+                    warn(instance.disk.id(), instance.failure + ", or raise --handshake-limit");
                 }
                 Export export = instance.export;
                 if (export != null) {
                     deadlineNanos = System.nanoTime() + settings.timeout().toNanos();
                     return new Found(export);
                 }
+            } catch (DiskSource.Rejection e) {
+                return new Refused(NbdProtocol.REP_ERR_POLICY, String.valueOf(e.getMessage()));
             } catch (IOException e) {
                 warn(name, FileErrors.describe(e));
+            } catch (InterruptedException _) {
+                Thread.currentThread().interrupt();
             }
             return new Refused("export '%s' cannot be opened, and the server's log has the cause".formatted(name));
-        }
-
-        private Instance acquire(DiskSource.Disk disk, String name) {
-            return newest.compute(disk.key(), (_, previous) -> {
-                if (previous != null && previous.join()) {
-                    return previous;
-                }
-                Instance instance = new Instance(disk);
-                instances.add(instance);
-                Thread.startVirtualThread(() -> instance.open(name, previous));
-                return instance;
-            });
         }
 
         @Override
@@ -308,7 +353,7 @@ public final class OnDemandExports implements Exports, Closeable {
         @Override
         public void close() {
             if (held != null) {
-                held.release();
+                source.leave(held.disk, peer, held::release);
                 held = null;
             }
         }

@@ -8,7 +8,15 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.block.Ports;
+import dev.lockstep.block.open.Inherited;
+import dev.lockstep.block.qcow2.Qcow2Device;
+import dev.lockstep.block.qcow2.layout.UnknownExtension;
+import dev.lockstep.image.Drivers;
+import dev.lockstep.image.ImageSpec;
+import dev.lockstep.image.OpenImage;
+import dev.lockstep.it.Lockstep;
 import dev.lockstep.it.Monitor;
 import dev.lockstep.it.Peer;
 import dev.lockstep.it.Tool;
@@ -41,6 +49,7 @@ import org.junit.jupiter.params.provider.ValueSource;
 @NeedsPeers
 class ClientOverlaysIT extends OnDemandFixture {
     private static final String BY_ADDRESS = "ip-127.0.0.1.qcow2";
+    private static final String BREAKING_READ = "--fault=read@7M+4k,drop";
 
     private final int port = Ports.free();
     private Path template;
@@ -53,9 +62,24 @@ class ClientOverlaysIT extends OnDemandFixture {
     }
 
     private void serveOverlays(boolean kept, Object... more) throws IOException {
-        Stream<String> own =
-                Stream.of("--listen=127.0.0.1:" + port, kept ? "--keep-overlays=" + overlays : "--temporary-overlays");
-        serve(Stream.concat(own, Stream.of(more)).toArray());
+        Stream<String> own = kept
+                ? Stream.of("--keep-overlays=" + overlays, "--identify-by-address")
+                : Stream.of("--temporary-overlays");
+        serve(Stream.concat(Stream.concat(Stream.of("--listen=127.0.0.1:" + port), own), Stream.of(more))
+                .toArray());
+    }
+
+    /// Writes to the start of a disk, and breaks the connection with [#BREAKING_READ].
+    private static void writeAndBreak(RemoteDevice client, int value) throws BlockException {
+        write(client, 0, value);
+        client.flush();
+        assertThrows(BlockException.class, () -> client.read(7 << 20, ByteBuffer.allocate(BLOCK)));
+    }
+
+    private void assertRejected(String export, String cause) {
+        String message =
+                assertThrows(BlockException.class, () -> connect(export)).getMessage();
+        assertTrue(message.contains(cause), message);
     }
 
     private RemoteDevice connect(NbdUri uri) throws BlockException {
@@ -66,14 +90,18 @@ class ClientOverlaysIT extends OnDemandFixture {
         return connect(NbdUri.parse("nbd://127.0.0.1:" + port));
     }
 
+    /// Omits the allocation log that an open qcow2 image has.
     private static List<String> filesIn(Path parent) throws IOException {
         try (Stream<Path> files = Files.list(parent)) {
-            return files.map(it -> it.getFileName().toString()).sorted().toList();
+            return files.map(it -> it.getFileName().toString())
+                    .filter(it -> !it.endsWith(".maplog"))
+                    .sorted()
+                    .toList();
         }
     }
 
     @Test
-    void a_temporary_overlay_belongs_to_one_connection_and_leaves_nothing() throws IOException {
+    void each_anonymous_connection_has_a_temporary_overlay_that_leaves_nothing() throws IOException {
         serveOverlays(false, template);
         assertEquals(List.of(""), list());
         assertThrows(BlockException.class, () -> connect("other"));
@@ -100,6 +128,165 @@ class ClientOverlaysIT extends OnDemandFixture {
         server.kill9();
         assertEquals(List.of(), filesIn(directory.resolve("tmp")));
         assertArrayEquals(filled(SIZE, 1), Files.readAllBytes(template));
+    }
+
+    @Test
+    void a_temporary_overlay_waits_for_its_client_and_for_no_other() throws IOException {
+        serveOverlays(false, BREAKING_READ, template);
+        String tcp = "nbd://127.0.0.1:" + port;
+        for (String uri : List.of(tcp, "nbd+unix:///?socket=" + socket(), tcp + "//pc1")) {
+            writeAndBreak(connect(NbdUri.parse(uri)), 2);
+            Peer.run("qemu-io", "-f", "raw", "-c", "read -P 1 0 4k", uri.replace("pc1", "pc2"))
+                    .expectSuccess();
+            try (RemoteDevice again = connect(NbdUri.parse(uri))) {
+                assertHolds(again, 0, 2);
+            }
+            try (RemoteDevice next = connect(NbdUri.parse(uri))) {
+                assertHolds(next, 0, 1);
+            }
+        }
+        write(connect("/pc1"), 0, 3);
+        assertHolds(connect("/pc1"), 0, 3);
+
+        // This process has two anonymous clients, so its next connection may be either.
+        RemoteDevice other = connect("");
+        writeAndBreak(connect(""), 4);
+        assertRejected("", "has broken and lost its temporary overlay");
+        assertHolds(other, 0, 1);
+        writeAndBreak(connect("/pc2"), 5);
+        stop();
+    }
+
+    /// A socket in repair mode closes without sending a packet.
+    @Test
+    @NeedsRoot
+    void a_client_gets_its_temporary_overlay_before_the_server_has_noticed_the_break() throws IOException {
+        serveOverlays(false, template);
+        Peer.run("/usr/bin/python3", "-c", """
+                    import nbd, socket
+                    TCP_REPAIR = 19
+                    old, new = nbd.NBD(), nbd.NBD()
+                    old.connect_tcp('127.0.0.1', '%1$d')
+                    old.pwrite(b'2' * 4096, 0)
+                    with socket.fromfd(old.aio_get_fd(), socket.AF_INET, socket.SOCK_STREAM) as silent:
+                        silent.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 1)
+                        silent.setsockopt(socket.IPPROTO_TCP, TCP_REPAIR, 1)
+                    del old
+                    new.connect_tcp('127.0.0.1', '%1$d')
+                    assert new.pread(4096, 0) == b'2' * 4096
+                    """.formatted(port)).expectSuccess();
+    }
+
+    @Test
+    void the_longest_waiting_of_too_many_temporary_overlays_is_discarded_and_its_client_rejected() throws IOException {
+        serveOverlays(false, BREAKING_READ, template);
+        for (int number = 0; number <= 64; number++) {
+            writeAndBreak(connect("/pc" + number), 2);
+        }
+        assertHolds(connect("/pc64"), 0, 2);
+        assertRejected("/pc0", "name-pc0 was discarded");
+        assertHolds(connect("/pc1"), 0, 2);
+    }
+
+    @Test
+    void a_snapshot_outlasts_a_broken_connection_of_the_only_client() throws IOException {
+        serve("-f", "raw", "-s", BREAKING_READ, template);
+        writeAndBreak(connect(""), 2);
+        try (RemoteDevice again = connect("")) {
+            assertHolds(again, 0, 2);
+        }
+        assertEquals(0, server.await());
+    }
+
+    @Test
+    void a_kept_overlay_needs_a_name_is_private_and_is_backed_up_without_its_client() throws IOException {
+        serve("-xroot", "--keep-overlays=" + overlays, template);
+        assertRejected("root", "Connect to the export 'root/NAME'");
+        for (String name : List.of("", "../pc1", "a@b", "a".repeat(65))) {
+            assertRejected("root/" + name, "must be 1 to 64 letters");
+        }
+        try (RemoteDevice first = connect("root/pc1");
+                RemoteDevice second = connect("root/tls-alice")) {
+            write(first, 0, 2);
+            assertHolds(second, 0, 1);
+        }
+        assertEquals(List.of("name-pc1.qcow2", "name-tls-alice.qcow2"), filesIn(overlays));
+        assertEquals(0600, (int) Files.getAttribute(overlays.resolve("name-pc1.qcow2"), "unix:mode") & 0777);
+        awaitExports("disk");
+        String output = backUp().expectSuccess().output();
+        assertTrue(output.contains("of name-pc1 is complete"), output);
+        assertHolds(connect("root/pc1"), 0, 2);
+        stop();
+        String error = Tool.run("io", "-f", "raw", "-c", "write 0 512", template.toString())
+                .expectErrorLine();
+        assertTrue(error.contains("name-pc1.qcow2"), error);
+    }
+
+    @Test
+    void an_encrypted_template_has_no_plain_overlay_unless_that_is_allowed() throws IOException {
+        String secret = "--object=secret,id=key,data=password";
+        Path luks = directory.resolve("template.luks");
+        Tool.succeed("img", "create", secret, "-f", "luks", "-o", "key-secret=key,iter-time=1", "" + luks, "1M");
+        String image = "driver=luks,key-secret=key,file.filename=" + luks;
+        for (String mode : List.of("-s", "--temporary-overlays")) {
+            serve(mode, secret, "--image-opts", image);
+            RemoteDevice client = connect("");
+            write(client, 100, 'x');
+            assertHolds(client, 100, 'x');
+            List<Path> stores = openFilesIn(directory.resolve("tmp"));
+            assertEquals(1, stores.size());
+            assertFalse(Files.readString(stores.getFirst(), StandardCharsets.ISO_8859_1)
+                    .contains("x".repeat(16)));
+            stop();
+        }
+        String kept = "--keep-overlays=" + overlays;
+        String error = Lockstep.run("nbd", "-k", "" + socket(), "-xroot", kept, secret, "--image-opts", image)
+                .expectErrorLine();
+        assertTrue(error.contains("as plain text. Pass --decrypt"), error);
+        serve("-xroot", kept, "--decrypt", secret, "--image-opts", image);
+        write(connect("root/pc1"), 0, 2);
+    }
+
+    @Test
+    void a_template_without_a_version_is_identified_by_its_content() throws IOException {
+        String remote = directory.resolve("template.sock").toString();
+        String uri = "nbd+unix:///?socket=" + remote;
+        opened.add(Lockstep.start("nbd", "-f", "raw", "-t", "-e", "0", "-k", remote, template.toString()));
+        serveOverlays(true, "-f", "raw", uri);
+        write(connectByTcp(), 0, 2);
+        stop();
+        Peer.run("qemu-io", "-f", "raw", "-c", "write -P 9 5M 512", uri).expectSuccess();
+        serveOverlays(true, "-f", "raw", uri);
+        assertThrows(BlockException.class, this::connectByTcp);
+        assertTrue(server.errors().contains("is based on earlier contents"), server::errors);
+    }
+
+    @Test
+    void an_overlay_that_names_the_whole_disk_is_not_committed_until_the_server_has_corrected_it() throws IOException {
+        serveOverlays(true, "-f", "raw", "-o1M", template);
+        write(connectByTcp(), 0, 2);
+        stop();
+        // Earlier releases have stored the name without the offset if they had a monitor.
+        Path overlay = overlays.resolve(BY_ADDRESS);
+        try (OpenImage image =
+                OpenImage.open(new ImageSpec("" + overlay, "qcow2", false), Inherited.NOTHING, Drivers.all())) {
+            Qcow2Device qcow2 = (Qcow2Device) image.image().bare();
+            UnknownExtension record = qcow2.header().unknownExtensions().stream()
+                    .filter(it -> it.type() == 0x4c53544d)
+                    .findFirst()
+                    .orElseThrow();
+            String text =
+                    StandardCharsets.UTF_8.decode(record.data()).toString().replaceFirst("json:.*", "" + template);
+            qcow2.changeBacking(template.toString(), "raw");
+            qcow2.storeExtension(new UnknownExtension(record.type(), StandardCharsets.UTF_8.encode(text)));
+        }
+        String error = Tool.run("img", "commit", overlay.toString()).expectErrorLine();
+        assertTrue(error.contains("the same -P or -o as before"), error);
+        serveOverlays(true, "-f", "raw", "-o1M", template);
+        assertHolds(connectByTcp(), 0, 2);
+        stop();
+        Tool.succeed("img", "commit", overlay.toString());
+        Tool.succeed("io", "-r", "-f", "raw", "-c", "read -P 1 0 1M", "-c", "read -P 2 1M 4k", template.toString());
     }
 
     @Test
@@ -215,6 +402,10 @@ class ClientOverlaysIT extends OnDemandFixture {
         });
         assertEquals(BlockException.Kind.NO_SPACE, error.kind());
         assertTrue(end[0] > 1 << 20 && end[0] <= 2 << 20, () -> "full at " + end[0]);
+        try (Monitor monitor = monitor()) {
+            List<String> health = monitor.execute("query-disk-health", "{}").findValuesAsText("healthy");
+            assertEquals(List.of("true", "true"), health);
+        }
         write(full, 0, 3);
         full.flush();
         assertHolds(full, end[0] - BLOCK, 2);
@@ -250,6 +441,7 @@ class ClientOverlaysIT extends OnDemandFixture {
         Path overlay = overlays.resolve(BY_ADDRESS);
         Peer.run("qemu-io", "-c", "read -P 1 4k 4k", overlay.toString()).expectSuccess();
 
+        Tool.succeed("img", "release", copy.toString());
         Tool.succeed("io", "-c", "write -P 9 5M 512", copy.toString());
         serveOverlays(true, copy);
         byte[] before = Files.readAllBytes(overlay);

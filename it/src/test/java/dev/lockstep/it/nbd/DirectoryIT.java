@@ -318,6 +318,21 @@ class DirectoryIT extends OnDemandFixture {
     }
 
     @Test
+    void a_backup_includes_the_images_without_a_client_and_reports_those_that_do_not_open() throws IOException {
+        create("a.qcow2", "qcow2");
+        create("b.raw", "raw");
+        Files.write(images.resolve("damaged.qcow2"), new byte[] {'Q', 'F', 'I', (byte) 0xfb, 0, 0, 0, 3});
+        serve("--directory", images);
+        Peer.Result all = backUp();
+        assertEquals(1, all.exit());
+        assertTrue(all.errors().contains("cannot back up 'damaged.qcow2'"), all::errors);
+        assertTrue(all.output().contains("of a.qcow2 is complete"), all::output);
+        awaitClosed(images);
+        String one = backUp("--disk=b.raw").expectSuccess().output();
+        assertTrue(one.contains("of b.raw is complete: incremental") && !one.contains("a.qcow2"), one);
+    }
+
+    @Test
     void clients_leave_and_return_during_a_backup() throws IOException {
         String file = create("a.qcow2", "qcow2");
         serve("--directory", images);
@@ -439,6 +454,7 @@ class DirectoryIT extends OnDemandFixture {
         --directory images --minimum-block 3   | a minimum block size of 3 bytes
         --temporary-overlays -r a.raw          | --temporary-overlays and -r cannot be used together
         --keep-overlays missing a.raw          | missing is not a writable directory
+        --keep-overlays images a.raw           | pass --identify-by-address
         --overlay-limit 1G a.raw               | --overlay-limit needs
         --keep-overlays images null-co:// -s   | --keep-overlays and -s cannot be used together
         """)

@@ -56,7 +56,9 @@ class KernelOverlaysIT extends OnDemandFixture {
                 .expectSuccess();
         Path original = Files.copy(template, directory.resolve("original.raw"));
         Path overlays = Files.createDirectory(directory.resolve("overlays"));
-        Object[] kept = {"-xroot", "--listen=127.0.0.1:" + port, "--keep-overlays=" + overlays, template};
+        Object[] kept = {
+            "-xroot", "--listen=127.0.0.1:" + port, "--keep-overlays=" + overlays, "--identify-by-address", template
+        };
         serve(kept);
         List<Client> clients = List.of(boot("127.0.0.2"), boot("127.0.0.3"));
 

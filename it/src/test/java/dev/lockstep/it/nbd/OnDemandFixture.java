@@ -10,6 +10,7 @@ import dev.lockstep.block.Closer;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.it.Lockstep;
 import dev.lockstep.it.Monitor;
+import dev.lockstep.it.Peer;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.OptionReply;
@@ -24,6 +25,7 @@ import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Map;
+import java.util.stream.Stream;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.io.TempDir;
 
@@ -102,14 +104,27 @@ abstract class OnDemandFixture {
 
     /// Waits until the server has no file below a directory open.
     void awaitClosed(Path parent) {
-        await().ignoreExceptionsInstanceOf(IOException.class).untilAsserted(() -> {
-            try (var descriptors = Files.list(Path.of("/proc/%d/fd".formatted(server.pid())))) {
-                for (Path descriptor : descriptors.toList()) {
-                    Path file = Files.readSymbolicLink(descriptor);
-                    assertTrue(!file.startsWith(parent), file::toString);
+        await().ignoreExceptionsInstanceOf(IOException.class)
+                .untilAsserted(() -> assertEquals(List.of(), openFilesIn(parent)));
+    }
+
+    /// Returns the server's descriptors of the files below a directory.
+    List<Path> openFilesIn(Path parent) throws IOException {
+        List<Path> found = new ArrayList<>();
+        try (var descriptors = Files.list(Path.of("/proc/%d/fd".formatted(server.pid())))) {
+            for (Path descriptor : descriptors.toList()) {
+                if (Files.readSymbolicLink(descriptor).startsWith(parent)) {
+                    found.add(descriptor);
                 }
             }
-        });
+        }
+        return found;
+    }
+
+    Peer.Result backUp(String... options) {
+        Stream<String> command =
+                Stream.of("backup", "run", "--monitor=" + monitorAddress(), "--repo=" + directory + "/repo");
+        return Lockstep.run(Stream.concat(command, Stream.of(options)).toArray(String[]::new));
     }
 
     static byte[] filled(int bytes, int value) {

@@ -198,7 +198,7 @@ class PartitionIT {
     @Test
     void a_kept_overlay_has_the_partition_as_its_backing_image() throws IOException {
         shell(GPT + "; qemu-io -f raw -c 'write -P 7 2M 2M' $disk; mkdir clients");
-        try (Lockstep server = serve("--keep-overlays @clients -f raw -P 2 @disk.raw")) {
+        try (Lockstep server = serve("--keep-overlays @clients --identify-by-address -f raw -P 2 @disk.raw")) {
             Guest.run(server.uri(), "write -P 8 0 4k", "read -P 7 4k 2044k");
         }
         try (Stream<Path> overlays = Files.list(directory.resolve("clients"))) {

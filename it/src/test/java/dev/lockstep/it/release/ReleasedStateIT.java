@@ -164,8 +164,8 @@ class ReleasedStateIT extends ReleasedServers {
     void a_kept_overlay_opens_only_above_its_recorded_template() throws IOException {
         unpack(BETA8, "kept");
         Path template = directory.resolve("template.raw");
-        String command =
-                "nbd -f raw -b 127.0.0.1 -p " + Ports.free() + " --keep-overlays %1$s/clients %1$s/template.raw";
+        String command = "nbd -f raw -b 127.0.0.1 -p " + Ports.free()
+                + " --identify-by-address --keep-overlays %1$s/clients %1$s/template.raw";
         Files.write(template, diskWith(0, 9));
         try (Lockstep server = start(command)) {
             assertThrows(IOException.class, () -> readAll(server.uri()));

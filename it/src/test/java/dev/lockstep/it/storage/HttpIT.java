@@ -345,7 +345,7 @@ class HttpIT {
     void clients_get_private_overlays_on_a_template_until_it_changes() {
         String output = shell("""
             mkdir clients
-            serve() { lockstep nbd -f raw "$1" --run "qemu-io -f raw $2 \\"\\$uri\\"" HTTP/raw; }
+            serve() { lockstep nbd -f raw "$1" --identify-by-address --run "qemu-io -f raw $2 \\"\\$uri\\"" HTTP/raw; }
             serve --temporary-overlays '-c "write -P 5 0 4k" -c "read -P 5 0 4k"'
             serve --keep-overlays=clients '-c "read -P 0 0 4k" -c "write -P 7 0 4k"'
             serve --keep-overlays=clients '-c "read -P 7 0 4k"'

@@ -10,7 +10,6 @@ import dev.lockstep.nbd.server.transmission.Receiver;
 import dev.lockstep.nbd.server.transmission.TransmissionHandler;
 import io.netty.channel.Channel;
 import io.netty.channel.EventLoop;
-import io.netty.channel.epoll.EpollDomainSocketChannel;
 import io.netty.channel.socket.DuplexChannel;
 import io.netty.handler.ssl.SslHandler;
 import java.io.IOException;
@@ -37,8 +36,7 @@ final class Connection implements Client {
     /// Set on the event loop, in the same task that resolved its name.
     private volatile @Nullable Export export;
 
-    /// Whether the client has sent `NBD_CMD_DISC`. Used on the event loop.
-    private boolean isOrderly;
+    final ConnectionPeer peer;
 
     private volatile Runnable detach = () -> {};
 
@@ -51,7 +49,8 @@ final class Connection implements Client {
     Connection(NbdServer server, Channel channel) {
         this.server = server;
         this.channel = channel;
-        this.session = server.exports().openSession();
+        this.peer = new ConnectionPeer(channel);
+        this.session = server.exports().openSession(peer);
         channel.config().setRecvByteBufAllocator(receiver);
     }
 
@@ -76,27 +75,6 @@ final class Connection implements Client {
         return export;
     }
 
-    /// Returns the client's process ID, or 0 if it is unknown, as over TCP or from another PID namespace.
-    int process() {
-        try {
-            return channel instanceof EpollDomainSocketChannel unix && unix.isOpen()
-                    ? unix.peerCredentials().pid()
-                    : 0;
-        } catch (IOException _) {
-            return 0;
-        }
-    }
-
-    /// Names the client by its address, or by its user if it is connected to a Unix socket.
-    String clientName() throws IOException {
-        if (channel instanceof EpollDomainSocketChannel unix) {
-            return "uid-" + Integer.toUnsignedString(unix.peerCredentials().uid());
-        } else if (channel.remoteAddress() instanceof InetSocketAddress remote) {
-            return "ip-" + remote.getAddress().getHostAddress();
-        }
-        throw new IOException("the client has reset its connection");
-    }
-
     /// Runs a call to the session on a virtual thread, after the previous one. Called on the event loop.
     void callSession(Runnable call) {
         Thread previous = sessionCall;
@@ -117,6 +95,7 @@ final class Connection implements Client {
     /// Records the export that the client opened. Called on the event loop.
     void uses(Export chosen) {
         export = chosen;
+        peer.hasOpenedExport = true;
         server.negotiated(this, chosen);
     }
 
@@ -203,7 +182,7 @@ final class Connection implements Client {
 
     @Override
     public void disconnectRequested() {
-        isOrderly = true;
+        peer.hasDisconnectedCleanly = true;
     }
 
     @Override
@@ -214,7 +193,7 @@ final class Connection implements Client {
             }
             detach.run();
             end.countDown();
-            server.ended(this, isOrderly);
+            server.ended(this, peer.hasDisconnectedCleanly);
         }
     }
 

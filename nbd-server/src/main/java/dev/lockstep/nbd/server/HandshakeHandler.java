@@ -93,7 +93,7 @@ final class HandshakeHandler extends ByteToMessageDecoder {
     @Override
     public void channelActive(ChannelHandlerContext context) throws IOException {
         if (connection.session != null) {
-            connection.session.identify(connection.clientName());
+            connection.peer.identify();
         }
         context.writeAndFlush(context.alloc()
                 .buffer(NbdProtocol.GREETING_BYTES)
@@ -362,9 +362,7 @@ final class HandshakeHandler extends ByteToMessageDecoder {
             connection.close();
             return;
         }
-        if (connection.session != null && !identity.isEmpty()) {
-            connection.session.identify("tls-" + identity);
-        }
+        connection.peer.tlsIdentity = identity;
         take(context, new Negotiation.TlsBegun());
     }
 

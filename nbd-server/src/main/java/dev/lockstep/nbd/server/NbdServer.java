@@ -14,6 +14,7 @@ import io.netty.channel.ChannelInitializer;
 import io.netty.channel.EventLoop;
 import io.netty.channel.epoll.EpollSocketChannel;
 import java.io.IOException;
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Queue;
@@ -72,13 +73,16 @@ public final class NbdServer implements AutoCloseable {
     private final Queue<String> complaints = new ConcurrentLinkedQueue<>();
     private final Set<Connection> connections = ConcurrentHashMap.newKeySet();
 
-    /// Guards: users, wasUsed. Condition: `changed` is signalled for threads that wait
+    /// Guards: users, wasUsed, hasLastBroken. Condition: `changed` is signalled for threads that wait
     /// until there are no users.
     private final ReentrantLock lock = new ReentrantLock();
 
     private final Condition changed = lock.newCondition();
     private int users;
     private boolean wasUsed;
+
+    /// Whether the latest user to leave has not sent `NBD_CMD_DISC`.
+    private boolean hasLastBroken;
 
     /// Whether the exports have been returned to their owner, who may have closed them.
     private volatile boolean ownerFlushes;
@@ -245,7 +249,10 @@ public final class NbdServer implements AutoCloseable {
     ///
     /// @hidden
     public Set<Integer> clientProcesses(Predicate<Export> wanted) {
-        return clientsOf(wanted).map(Connection::process).filter(id -> id > 0).collect(Collectors.toSet());
+        return clientsOf(wanted)
+                .map(it -> it.peer.unixProcessId())
+                .filter(id -> id > 0)
+                .collect(Collectors.toSet());
     }
 
     private Stream<Connection> clientsOf(Predicate<Export> wanted) {
@@ -275,11 +282,20 @@ public final class NbdServer implements AutoCloseable {
 
     /// Returns when at least one client has opened an export and all such clients have disconnected.
     public void awaitLastClient() throws InterruptedException {
+        awaitLastClient(Duration.ZERO);
+    }
+
+    /// Waits as [#awaitLastClient()] does, but gives a client whose connection has broken some time to reconnect.
+    ///
+    /// @hidden
+    public void awaitLastClient(Duration reconnectTime) throws InterruptedException {
         lock.lock();
         try {
-            while (!wasUsed || users > 0) {
-                changed.await();
-            }
+            do {
+                while (!wasUsed || users > 0) {
+                    changed.await();
+                }
+            } while (hasLastBroken && (changed.awaitNanos(reconnectTime.toNanos()) > 0 || users > 0));
         } finally {
             lock.unlock();
         }
@@ -382,6 +398,7 @@ public final class NbdServer implements AutoCloseable {
         lock.lock();
         try {
             users--;
+            hasLastBroken = !orderly;
             changed.signalAll();
         } finally {
             lock.unlock();

@@ -18,6 +18,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Budgets;
 import dev.lockstep.block.DedicatedThread;
+import dev.lockstep.block.QuotaExceeded;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.nbd.ContextSelection.Selected;
@@ -271,7 +272,7 @@ final class Request implements Runnable {
         if (isLast) {
             outbox.tally.done(type, error != 0, offset + length - origin, beganNanos);
         }
-        if (error != 0 && !owner.isGone()) {
+        if (error != 0 && !owner.isGone() && !QuotaExceeded.isCauseOf(failure)) {
             outbox.tally.recordDiskError(type, error, message, offset, length);
         }
         boolean isReply = type == CMD_READ || type == CMD_BLOCK_STATUS || SiteCommand.returnsData(type);
