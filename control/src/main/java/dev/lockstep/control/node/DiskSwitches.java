@@ -322,6 +322,15 @@ public final class DiskSwitches implements SwitchRecorder {
         });
     }
 
+    /// Fails if a disk has left a node's image. Changes nothing.
+    void requireCurrent(Node node) throws BlockException {
+        try {
+            Current _ = new NamedImage(store, locate(image(node)), Start.NONE, false).resolve();
+        } catch (IOException e) {
+            throw new BlockException(BlockException.Kind.INVALID, String.valueOf(e.getMessage()), e);
+        }
+    }
+
     /// Called before a node gets an export or a device. Fails if its image is outdated, or is one copy of a pair.
     public void expectClient(Node node, boolean writes) throws IOException {
         Start start = added;

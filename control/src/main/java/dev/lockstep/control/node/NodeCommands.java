@@ -423,7 +423,13 @@ public final class NodeCommands {
 
     /// Fails if writing a node would change the data of an overlay that is not open above it.
     public void requireNoOtherOverlay(Node node) throws BlockException {
-        BaseRule.check(graph, node, nodeNames().asChild(node));
+        try {
+            BaseRule.check(graph, node, nodeNames().asChild(node));
+        } catch (BlockException e) {
+            // If the overlay is the disk's own snapshot, the remedy is to use it, and not to delete it.
+            switches.requireCurrent(node);
+            throw e;
+        }
     }
 
     /// Fails if a job uses the node.
