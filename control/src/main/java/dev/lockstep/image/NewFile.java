@@ -343,7 +343,7 @@ public record NewFile(String name, Options tree, Inherited inherited, BlankCheck
 
     /// Rejects a missing file in `/dev`. It would be kept in memory, instead of on the device that was meant.
     /// `/dev/shm` is for files, also in a container where it is not a mount of its own.
-    public static void requireOutsideDev(Path missing) throws IOException {
+    private static void requireOutsideDev(Path missing) throws IOException {
         if (missing.startsWith("/dev")
                 && !missing.normalize().startsWith("/dev/shm")
                 && Files.getFileStore(missing.resolveSibling(".")).equals(Files.getFileStore(Path.of("/dev")))) {
@@ -352,7 +352,7 @@ public record NewFile(String name, Options tree, Inherited inherited, BlankCheck
     }
 
     /// Creates an empty file with the access rights of its sources. Under a link with QEMU's name, the umask decides.
-    public static void createEmpty(Path file, NeededFiles needed) throws IOException {
+    private static void createEmpty(Path file, NeededFiles needed) throws IOException {
         if (QemuLink.isUsed()) {
             FileCalls.run(() -> Files.createFile(file));
         } else {

@@ -44,6 +44,9 @@ final class PercentProgress implements AutoCloseable {
     private void reportOnSignal() {
         while (Signals.isBlocked(Signals.USR1)) {
             int _ = Signals.await(Signals.USR1);
+            if (ended.getCount() == 0) {
+                return;
+            }
             System.err.printf("    (%3.2f/100%%)%n", percent());
         }
     }
@@ -64,14 +67,18 @@ final class PercentProgress implements AutoCloseable {
 
     @Override
     public void close() {
-        if (!wanted) {
-            return;
-        }
         ended.countDown();
+        if (!wanted && Signals.isBlocked(Signals.USR1)) {
+            // The JVM delays its exit by 0.3 s for a thread that is in a native call.
+            Signals.sendToProcess(Signals.USR1);
+        }
         try {
             thread.join();
         } catch (InterruptedException _) {
             Thread.currentThread().interrupt();
+        }
+        if (!wanted) {
+            return;
         }
         if (complete) {
             print(WHOLE);
