@@ -21,7 +21,6 @@ import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.security.SecureRandom;
-import java.util.List;
 import java.util.UUID;
 import org.jspecify.annotations.Nullable;
 
@@ -72,7 +71,6 @@ public interface BufferStore {
             Path path = directory.resolve("%s.%s.buffer".formatted(name, UUID.randomUUID()));
             try {
                 FileCalls.run(() -> SideFiles.createDirectories(directory, image));
-                SideFiles.createImage(path, List.of());
                 FileOptions options =
                         FileOptions.of(path).with(CacheMode.UNSAFE).with(FileOptions.Locking.OFF);
                 FileDevice store = FileDevice.create(options, bytes);
