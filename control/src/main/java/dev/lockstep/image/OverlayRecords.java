@@ -80,8 +80,11 @@ public final class OverlayRecords implements NamePolicy.Records {
         boolean isPath = !ImageName.hasProtocol(name);
         FileCalls.run(() -> addTo(image, isPath ? new File(name).getAbsolutePath() : name));
         for (String part : isPath ? List.<String>of() : storageOf(name)) {
-            // The record of the whole name suffices to open the image.
-            boolean _ = BriefCalls.test(List.of(image, part), CHILD_TIMEOUT, () -> tryAdd(image, part));
+            // A web server's file cannot be written, so it needs no protection.
+            if (!Urls.isUrl(part)) {
+                // The record of the whole name suffices to open the image.
+                boolean _ = BriefCalls.test(List.of(image, part), CHILD_TIMEOUT, () -> tryAdd(image, part));
+            }
         }
     }
 
@@ -156,7 +159,8 @@ public final class OverlayRecords implements NamePolicy.Records {
         }
     }
 
-    /// Returns the absolute path of each file that holds an image, or the options of other storage as a text.
+    /// Returns the absolute path or the URL of each file that holds an image, or the options of other storage as a
+    /// text.
     static Stream<String> storageOf(Option image) {
         if (!(image instanceof Options tree)) {
             return image instanceof Option.Items(var items)
@@ -164,6 +168,8 @@ public final class OverlayRecords implements NamePolicy.Records {
                     : Stream.empty();
         } else if (tree.find("filename") instanceof Option.Text(String name) && !ImageName.hasProtocol(name)) {
             return Stream.of(new File(name).getAbsolutePath());
+        } else if (tree.find("url") instanceof Option.Text(String url)) {
+            return Stream.of(url);
         }
         List<String> below = tree.values().entrySet().stream()
                 .filter(it -> Referrer.isStorageRole(it.getKey()) || it.getKey().matches("[0-9]+"))
