@@ -212,9 +212,8 @@ public record NamePolicy(
     }
 
     private boolean isFileFollowed(Referrer image, String name, boolean isReadBacking) {
-        Path real = real(name);
         return isInDirectoryOf(image, name)
-                || (isReadBacking && real != null && isPublic(real))
+                || (isReadBacking && isPublic(name))
                 || withVariable(allowedPaths, PATH_VARIABLE).stream().anyMatch(it -> covers(it, name))
                 || records.lists(image, new File(name).getAbsolutePath());
     }
@@ -246,15 +245,16 @@ public record NamePolicy(
         return file != null && directory != null && file.startsWith(directory);
     }
 
-    /// Whether every user may read a file, and search the directories that lead to it.
-    private static boolean isPublic(Path file) {
+    /// Whether every user may read a regular file, and search the directories that lead to it.
+    public static boolean isPublic(String name) {
+        Path file = real(name);
         try {
             for (Path part = file; part != null; part = part.getParent()) {
                 if (((int) Files.getAttribute(part, "unix:mode") & (part.equals(file) ? 04 : 01)) == 0) {
                     return false;
                 }
             }
-            return true;
+            return file != null;
         } catch (IOException _) {
             return false;
         }

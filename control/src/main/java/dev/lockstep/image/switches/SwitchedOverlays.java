@@ -1,5 +1,6 @@
 package dev.lockstep.image.switches;
 
+import dev.lockstep.block.open.NamePolicy;
 import dev.lockstep.image.ImageText;
 import dev.lockstep.image.OverlayRecords;
 import dev.lockstep.image.switches.SwitchRecord.Current;
@@ -21,8 +22,11 @@ public final class SwitchedOverlays implements OverlayRecords.Switches {
         }
         ImagePlace above = ImagePlace.of(overlay);
         ImagePlace below = ImagePlace.of(location);
+        // A public file gets into a chain on an image's word alone. Only a switch away from it shows that it was a
+        // disk.
+        List<SwitchRecord> ofOverlay = NamePolicy.isPublic(base) ? List.of() : store.list(above);
         // A record without options is a copy that a stranger may have written.
-        return Stream.concat(recordsOf(below).stream(), store.list(above).stream())
+        return Stream.concat(recordsOf(below).stream(), ofOverlay.stream())
                 .map(SwitchRecord::current)
                 .anyMatch(chain -> !chain.options().isEmpty() && links(chain, above, below));
     }
