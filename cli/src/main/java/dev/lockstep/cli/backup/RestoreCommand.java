@@ -18,6 +18,7 @@ import dev.lockstep.cluster.guest.GuestCalls;
 import dev.lockstep.cluster.guest.GuestStatus;
 import dev.lockstep.cluster.schedule.Target;
 import dev.lockstep.colo.PairTls;
+import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.switches.NamedImage;
 import dev.lockstep.image.switches.NamedImage.Use;
 import dev.lockstep.nbd.NbdUri;
@@ -214,6 +215,7 @@ final class RestoreCommand extends RepositoryCommand.WithKey {
         if (uri == null && !Files.exists(Path.of(target))) {
             checkNewFile(target);
         }
+        NamedImage.checkTarget(new ImageSpec(target, "raw", false));
         BackupList.Match match = find(at, name, origin);
         try (Repository repository = Repository.open(match.repository(), Repository.Access.READ, key())) {
             Manifest.Backup backup = match.in(repository);

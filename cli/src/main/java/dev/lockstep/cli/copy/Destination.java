@@ -64,6 +64,7 @@ record Destination(
             create(created, from, filling);
             return;
         }
+        NamedImage.checkTarget(new ImageSpec(text, "raw", false));
         // There is nothing to delete, so a signal may end the process at once.
         interruption.close();
         try (Opened target = CopyPlace.openTarget(place, connections, from.length(), from.files())) {

@@ -33,6 +33,7 @@ public record NewTarget(NewImage image, ImageSpec spec, String cache, boolean ha
     /// @param source the disk that is copied
     public void write(Gate source, OverwriteArguments overwrite, Interruption interruption, Filling filling)
             throws IOException, InterruptedException {
+        NamedImage.checkTarget(spec);
         NewFile file =
                 NewFile.of(spec.text(), Images.inherited(false, cache, false)).with(overwrite.check(interruption));
         if (holdsPartOf(source, file.check())) {

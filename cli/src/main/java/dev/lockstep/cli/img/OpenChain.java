@@ -15,6 +15,7 @@ import dev.lockstep.image.BaseRule;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.NeededFiles;
 import dev.lockstep.image.OpenImage;
+import dev.lockstep.image.switches.ReplicaState;
 import java.util.ArrayDeque;
 import java.util.Deque;
 import java.util.List;
@@ -67,6 +68,7 @@ final class OpenChain implements AutoCloseable {
             }
             BaseRule.check(chain.get(index + 1).spec().tree(), files(committed));
         }
+        ReplicaState.requireNone(committed.getLast().spec().tree());
         Inherited writable = Images.inherited(false, cache, false);
         Graph graph = new Graph();
         Deque<Opened> images = new ArrayDeque<>();

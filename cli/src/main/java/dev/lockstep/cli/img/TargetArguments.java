@@ -126,6 +126,7 @@ final class TargetArguments {
     void write(ImageSpec spec, Source source, Interruption interruption, Filling filling)
             throws IOException, InterruptedException {
         if (existing) {
+            NamedImage.checkTarget(spec);
             Target.fill(
                     Images.openToWrite(spec, cache),
                     zero,

@@ -356,7 +356,7 @@ public final class BlockdevCreate {
             }
             NewImage image = NewImage.of(JobCommands.name(asked.driver()), all, new Unchecked(name, objects));
             new TargetRules(names, nodes, objects).requireBlank(target(file), check);
-            nodes.requireNoOtherOverlay(target(file));
+            nodes.requireChangeable(target(file));
             image.write(new NodeFiles(file, name, data));
             OverlayRecords.created(image, name, graph, file);
             file.flush();

@@ -305,6 +305,7 @@ public final class ChainCommands {
         }
         Options topOptions = nodes.nodeNames().asChild(top);
         Options baseOptions = nodes.nodeNames().asChild(bottom);
+        nodes.switches().requireOutsidePair(baseOptions);
         List<String> merged = filesOf(committed);
         Relink freeze = reopenReadWrite(bottom);
         chain = ImageChain.of(graph, device(asked.device()));

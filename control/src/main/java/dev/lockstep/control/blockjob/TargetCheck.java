@@ -105,6 +105,7 @@ final class TargetCheck {
             Node base = sync == Sync.TOP ? TargetImages.below(graph, source) : null;
             EncryptionRule.checkAbove(source, base, target.node(), EncryptionRule.DECRYPT_ARGUMENT);
         }
+        rules.nodes().switches().requireOutsidePair(rules.nodes().nodeNames().asChild(target.node()));
         requireNoOtherOverlay(observer);
         BlankCheck check = TargetConsent.check(consent.force(), observer);
         // A partial copy is meant to add to the data of an existing target.
@@ -120,7 +121,7 @@ final class TargetCheck {
     /// A blank target may have overlays, as the images of later incremental backups may be created in advance.
     private void requireNoOtherOverlay(BlankCheck.Observer observer) throws IOException {
         try {
-            rules.nodes().requireNoOtherOverlay(target.node());
+            rules.nodes().requireChangeable(target.node());
         } catch (BlockException hasOverlay) {
             try {
                 rules.requireBlank(target.node(), TargetConsent.check(false, observer));

@@ -153,7 +153,7 @@ public final class DeviceCommands {
         Access access = new Access(node.device().capabilities().readOnly(), shared ? Sharing.ANYBODY : Sharing.NOBODY);
         try {
             if (!access.readOnly()) {
-                nodes.requireNoOtherOverlay(node);
+                nodes.requireChangeable(node);
             }
             nodes.switches().expectClient(node, !access.readOnly());
         } catch (IOException e) {

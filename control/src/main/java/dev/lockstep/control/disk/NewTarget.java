@@ -157,6 +157,7 @@ final class NewTarget implements Closeable {
         if (server.files(server.graph().nodes()).stream().anyMatch(file -> DiskServer.isSame(name, file))) {
             throw new IOException("the server is using %s. Choose another name".formatted(name));
         }
+        server.nodes().switches().requireOutsidePair(options);
         long space = Long.MAX_VALUE;
         if (!ImageName.hasProtocol(name) && (!Files.exists(path, LinkOption.NOFOLLOW_LINKS) || isLinked())) {
             createFile();

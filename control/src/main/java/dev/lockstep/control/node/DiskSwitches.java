@@ -331,12 +331,16 @@ public final class DiskSwitches implements SwitchRecorder {
         }
     }
 
-    /// Called before a node gets an export or a device. Fails if its image is outdated, or is one copy of a pair.
+    /// Fails if an image is one copy of a pair. The daemon inside a pair's node adds no disks, and may write it.
+    public void requireOutsidePair(Options image) throws BlockException {
+        if (added != null) {
+            ReplicaState.requireOutsidePair(image);
+        }
+    }
+
+    /// Called before a node gets an export or a device. Fails if its image is outdated.
     public void expectClient(Node node, boolean writes) throws IOException {
         Start start = added;
-        if (writes && start != null) {
-            ReplicaState.requireOutsidePair(nodes.nodeNames().asChild(node));
-        }
         if (writes && !isRecorded(node)) {
             returnTo(node);
         }

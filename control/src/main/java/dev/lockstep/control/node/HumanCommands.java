@@ -67,7 +67,7 @@ public final class HumanCommands {
             Gate device = names.devices().edge(io.group(1));
             boolean writes = session.writes(command);
             if (writes && device == null) {
-                nodes.requireNoOtherOverlay(node);
+                nodes.requireChangeable(node);
             }
             boolean reopened = writes && device != null && isReopened(device, node);
             String user = reopened ? Devices.user(io.group(1)) : "qemu-io";

@@ -421,8 +421,9 @@ public final class NodeCommands {
                 .forEach(overlay -> OverlayRecords.HOST.opened(graph, overlay));
     }
 
-    /// Fails if writing a node would change the data of an overlay that is not open above it.
-    public void requireNoOtherOverlay(Node node) throws BlockException {
+    /// Fails if writing a node would change the data of an overlay that is not open above it, or one copy of a pair.
+    public void requireChangeable(Node node) throws BlockException {
+        switches.requireOutsidePair(nodeNames().asChild(node));
         try {
             BaseRule.check(graph, node, nodeNames().asChild(node));
         } catch (BlockException e) {
@@ -441,7 +442,7 @@ public final class NodeCommands {
     public void requireUsable(Node node, boolean writes, String user) throws QmpException, BlockException {
         jobs.requireUsable(node, writes, user);
         if (writes) {
-            requireNoOtherOverlay(node);
+            requireChangeable(node);
         }
     }
 
@@ -461,7 +462,7 @@ public final class NodeCommands {
     /// Resizes a node as `block_resize` does, which fails while a job uses the node.
     public void resizeUnlessBusy(Node node, long bytes) throws QmpException, BlockException {
         requireFree(node);
-        requireNoOtherOverlay(node);
+        requireChangeable(node);
         resize(node, bytes);
     }
 

@@ -45,6 +45,7 @@ public record TargetRules(Names names, NodeCommands nodes, UserObjects objects) 
     public Options create(Node disk, Options file, String format, @Nullable Node below, TargetConsent consent)
             throws IOException {
         names.exports().requireForeign(file);
+        nodes.switches().requireOutsidePair(file);
         String location = ImagePlace.locate(file);
         Option secret =
                 consent.decrypt() || QemuLink.isUsed() ? null : secret(disk).orElse(null);

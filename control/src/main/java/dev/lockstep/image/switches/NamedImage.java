@@ -137,11 +137,10 @@ public final class NamedImage {
     public static void check(Options tree, Use use) throws BlockException {
         try {
             String given = ImagePlace.locate(tree);
-            if (use == Use.WRITE || use == Use.SERVE) {
+            if (use == Use.SERVE) {
                 ReplicaState.requireOutsidePair(tree);
-            }
-            if (use == Use.WRITE) {
-                ReplicaState.requireOutsideQuorum(tree);
+            } else if (use == Use.WRITE) {
+                ReplicaState.requireNone(tree);
             }
             boolean writes = use != Use.READ && use != Use.OVERWRITE;
             NamedImage image = new NamedImage(SwitchStore.HOST, given, Start.NONE, !writes);
@@ -158,6 +157,16 @@ public final class NamedImage {
             }
         } catch (IOException e) {
             throw new BlockException(Kind.INVALID, String.valueOf(e.getMessage()), e);
+        }
+    }
+
+    /// Checks the target of a copy before it is created or opened. No option overrides the refusals.
+    public static void checkTarget(ImageSpec target) throws BlockException {
+        try {
+            ReplicaState.requireNone(target.tree());
+            BaseRule.check(target.tree(), List.of());
+        } catch (IllegalArgumentException _) {
+            // The command reports an invalid name when it opens the image.
         }
     }
 

@@ -13,7 +13,8 @@ import java.util.stream.Stream;
 /// Keeps other commands from writing one copy of a replicated disk. The other copies would lack those writes, and a
 /// resync or a vote would undo them.
 ///
-/// The state files beside the image are the evidence. The methods block if its drive hangs.
+/// The state files beside the image are the evidence, even if the image is missing. `img create` does not ask, because
+/// a node accepts an empty image as a replacement. The methods block if its drive hangs.
 ///
 /// @hidden
 public final class ReplicaState {
@@ -36,9 +37,10 @@ public final class ReplicaState {
         }
     }
 
-    /// Fails if an image is the child of a quorum. A server does not ask, because it may export the child to the
-    /// quorum.
-    static void requireOutsideQuorum(Options image) throws BlockException {
+    /// Fails if an image is the disk of a pair's node, or the child of a quorum. A server calls [#requireOutsidePair]
+    /// instead, because it may export the child to the quorum.
+    public static void requireNone(Options image) throws BlockException {
+        requireOutsidePair(image);
         Optional<String> file = findBeside(image, LocalSite.SUFFIX);
         if (file.isPresent()) {
             throw new BlockException(
@@ -56,8 +58,7 @@ public final class ReplicaState {
         }
         ImagePlace place = ImagePlace.of(ImagePlace.locate(image));
         return FileCalls.call(() -> Stream.of(place.given(), place.name())
-                .filter(name -> name.startsWith("/") && Files.exists(Path.of(name)))
-                .filter(name -> Files.exists(Path.of(name + suffix)))
+                .filter(name -> name.startsWith("/") && Files.exists(Path.of(name + suffix)))
                 .findFirst());
     }
 }

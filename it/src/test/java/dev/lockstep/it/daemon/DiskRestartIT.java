@@ -12,6 +12,7 @@ import dev.lockstep.it.Tool;
 import java.io.File;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.nio.file.attribute.PosixFilePermissions;
 import java.util.List;
 import java.util.Objects;
 import org.junit.jupiter.api.BeforeEach;
@@ -96,6 +97,8 @@ class DiskRestartIT {
         succeed("img create -f raw quorum:2/3:@a:@b:@c 2M");
         succeed("io -f raw -c flush quorum:2/3:@a:@b:@c");
         assertTrue(run("img resize -f raw @a 4M").errors().contains("one child of a quorum"));
+        assertTrue(run("copy --force @old @a").errors().contains("one child of a quorum"));
+        succeed("copy --force @old quorum:2/3:@a:@b:@c");
         serve("-f raw @a").close();
 
         String node =
@@ -107,11 +110,48 @@ class DiskRestartIT {
                         + " --monitor unix:@qmp --export unix:@guest"))) {
             succeed("colo status --wait --monitor unix:@qmp");
         }
-        for (String command : List.of("nbd -f raw -k @other @old", "io -f raw -c flush @old")) {
-            assertTrue(run(command).errors().contains("one copy of a pair"), command);
+        succeed("img create -f qcow2 -b @old -F raw @top");
+        try (Lockstep _ = serve("-f qcow2 @top")) {
+            assertTrue(run("ctl --monitor unix:@qmp block-commit job-id=j device=disk")
+                    .errors()
+                    .contains("one copy of a pair"));
         }
+        assertTrue(run("img commit @top").errors().contains("one copy of a pair"));
+        Files.delete(directory.resolve("top"));
+        try (Lockstep _ = serve("-f raw @b")) {
+            for (String command : List.of(
+                    "nbd -f raw -k @other @old",
+                    "io -f raw -c flush @old",
+                    "img convert --force -f raw @c @old",
+                    "img convert -n -f raw @c @old",
+                    "copy @c @old",
+                    "backup restore --repo @repo @old",
+                    "disk move --monitor unix:@qmp --force @old",
+                    "ctl --monitor unix:@qmp drive-backup job-id=j device=disk sync=full target=@old",
+                    "ctl --monitor unix:@qmp drive-mirror job-id=j device=disk sync=full mode=existing target=@old")) {
+                String errors = run(command).errors();
+                assertTrue(errors.contains("one copy of a pair"), command + ": " + errors);
+            }
+        }
+        succeed("img create --force -f raw @peer 2M");
         succeed("img convert -f raw @old @out");
         Lockstep.start(words(node)).close();
+    }
+
+    @Test
+    void a_snapshot_does_not_permit_writes_to_the_public_file_that_an_image_names() throws Exception {
+        Files.createDirectory(directory.resolve("downloads"));
+        for (Path path : List.of(directory, directory.resolve("old"))) {
+            Files.setPosixFilePermissions(path, PosixFilePermissions.fromString("rwxr-xr-x"));
+        }
+        succeed("img create -f qcow2 -b @old -F raw @downloads/image");
+        Files.delete(directory.resolve("old.overlays"));
+        try (Lockstep _ = serve("-f qcow2 @downloads/image")) {
+            succeed("disk snapshot --monitor unix:@qmp @new");
+            String errors = run("ctl --monitor unix:@qmp block-commit job-id=j device=disk")
+                    .errors();
+            assertTrue(errors.contains("img accept"), errors);
+        }
     }
 
     @Test
