@@ -17,7 +17,6 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.EnumSet;
 import java.util.Set;
-import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Option;
 import picocli.CommandLine.ParseResult;
@@ -45,7 +44,7 @@ final class NbdOnDemand {
             names = "--keep-overlays",
             paramLabel = "DIR",
             description = "Do not modify FILE. Each client writes to its own qcow2 file in DIR, which is named after "
-                    + "its TLS identity, or after the NAME with which it connects to EXPORT/NAME. Implies -t and -e 0.")
+                    + "its TLS identity, or after the NAME with which it connects: as the export's name, or with -x as EXPORT/NAME. Implies -t and -e 0.")
     private @Nullable Path kept;
 
     @Option(
@@ -53,6 +52,12 @@ final class NbdOnDemand {
             description = "Identify an overlay's client that has neither a TLS identity nor a name by its IP address, "
                     + "or on a Unix socket by its user. Clients with the same address or user share one overlay.")
     private boolean byAddress;
+
+    @Option(
+            names = "--discard-on-break",
+            description = "Discard a temporary overlay also when its connection breaks, so that a machine that reboots "
+                    + "gets a new one. A client that reconnects by itself, as QEMU does, then loses its writes unnoticed.")
+    private boolean discardOnBreak;
 
     @Option(
             names = "--decrypt",
@@ -84,6 +89,9 @@ final class NbdOnDemand {
         if (byAddress && !hasOverlays()) {
             throw new UsageError("--identify-by-address needs --temporary-overlays or --keep-overlays as well");
         }
+        if (discardOnBreak && !temporary) {
+            throw new UsageError("--discard-on-break needs --temporary-overlays as well");
+        }
         if (decrypt && kept == null) {
             throw new UsageError("--decrypt needs --keep-overlays as well");
         }
@@ -92,13 +100,6 @@ final class NbdOnDemand {
         }
         if (kept != null && !(Files.isDirectory(kept) && Files.isWritable(kept))) {
             throw new UsageError("--keep-overlays: %s is not a writable directory; create or mount it".formatted(kept));
-        }
-        if (kept != null
-                && Stream.of("-x", "--tls-creds", "--identify-by-address").noneMatch(given::hasMatchedOption)) {
-            throw new UsageError(
-                    "--keep-overlays cannot identify its clients. Pass -x EXPORT and connect each client to"
-                            + " EXPORT/NAME, or use --tls-creds. If each client has its own address or user, as the overlays"
-                            + " ip-*.qcow2 and uid-*.qcow2 require, pass --identify-by-address");
         }
     }
 
@@ -120,7 +121,7 @@ final class NbdOnDemand {
     DiskSource overlays(OpenImage image, Export template, ImageOpener opener) throws IOException {
         var settings = new OverlaySettings(template, opener, limit == null ? Long.MAX_VALUE : limit.count(), byAddress);
         if (kept == null) {
-            return new TemporaryOverlays(settings, NbdImage.temporaryStore());
+            return new TemporaryOverlays(settings, NbdImage.temporaryStore(), !discardOnBreak);
         }
         if (!decrypt) {
             EncryptionRule.checkPlainTarget(

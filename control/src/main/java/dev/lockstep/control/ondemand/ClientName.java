@@ -22,7 +22,8 @@ record ClientName(String identity, String given) {
     /// Leaves space for the suffixes within the 255 bytes of a file name.
     private static final int FILE_CHARACTERS_MAX = 200;
 
-    /// Returns the client that asks for `EXPORT` or `EXPORT/NAME`, or null if it asks for another export.
+    /// Returns the client that asks for `EXPORT` or `EXPORT/NAME`, or null if it asks for another export. If the
+    /// export's name is empty, `NAME` is enough.
     ///
     /// @param byAddress whether an address or a user identifies a client that has neither a TLS identity nor a name
     static @Nullable ClientName of(String export, String requested, Peer peer, boolean byAddress) throws Rejection {
@@ -30,22 +31,28 @@ record ClientName(String identity, String given) {
         if (requested.equals(export)) {
             return new ClientName(tls.isEmpty() && byAddress ? peer.origin() : tls, "");
         }
-        if (!requested.startsWith(export + "/")) {
+        String prefix = export.isEmpty() && !requested.startsWith("/") ? "" : export + "/";
+        if (!requested.startsWith(prefix)) {
             return null;
         }
-        String given = requested.substring(export.length() + 1);
+        String given = requested.substring(prefix.length());
         if (!GIVEN.matcher(given).matches()) {
-            throw new Rejection(
-                    "the client's name after '%s/' must be 1 to 64 letters, digits, '.', '_' or '-'".formatted(export));
+            throw new Rejection("the NAME in the export '%s' must be 1 to 64 letters, digits, '.', '_' or '-'"
+                    .formatted(namedExport(export)));
         }
         return new ClientName(tls, given);
     }
 
+    /// Returns the export that a named client asks for, as messages show it.
+    static String namedExport(String export) {
+        return export.isEmpty() ? "NAME" : export + "/NAME";
+    }
+
     /// Returns the remedy for a client that the server cannot identify.
     static String advice(String export) {
-        return ("Connect to the export '%s/NAME' with a name that no other client uses, or, if each client has its own"
+        return ("Connect to the export '%s' with a name that no other client uses, or, if each client has its own"
                         + " address or user, start the server with --identify-by-address")
-                .formatted(export);
+                .formatted(namedExport(export));
     }
 
     boolean isAnonymous() {

@@ -11,6 +11,7 @@ import dev.lockstep.block.open.Options;
 import dev.lockstep.block.qcow2.create.Qcow2Creator;
 import dev.lockstep.image.OpenImage;
 import dev.lockstep.nbd.Exports.Peer;
+import dev.lockstep.nbd.FailureLog;
 import java.io.IOException;
 import java.net.URLDecoder;
 import java.nio.charset.StandardCharsets;
@@ -21,20 +22,49 @@ import java.nio.file.attribute.BasicFileAttributes;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Map;
 import java.util.Objects;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
-/// Gives each client a qcow2 file in a directory, as its private overlay on a template.
+/// Gives each client a qcow2 file in a directory, as its private overlay on a template. Thread-safe.
+///
+/// An anonymous client gets the file that `--identify-by-address` would give it, but only while that cannot have
+/// another client's data.
 ///
 /// @hidden
 public final class KeptOverlays implements DiskSource {
     private static final Duration CREATION_TIMEOUT = Duration.ofMinutes(1);
 
+    /// An empty overlay takes four clusters, and its first write adds a table.
+    private static final long EMPTY_BYTES_MAX = 4 * (64 << 10);
+
     private final OverlaySettings settings;
     private final Path directory;
     private final TemplateRecord record;
+
+    private final FailureLog log = FailureLog.ofAdmission();
+
+    /// The anonymous connections that hold an overlay, or are about to.
+    private final Map<Peer, Claim> connected = new ConcurrentHashMap<>();
+
+    /// The claim of the last anonymous connection that each file has admitted.
+    private final Map<Path, Claim> admitted = new ConcurrentHashMap<>();
+
+    /// An anonymous client's claim to an overlay.
+    ///
+    /// @param process null if the client cannot be recognised
+    private record Claim(Path file, @Nullable ProcessHandle process) {
+        boolean isOfSameClient(@Nullable Claim other) {
+            return process != null && equals(other);
+        }
+
+        boolean conflictsWith(Claim other) {
+            return file.equals(other.file) && !isOfSameClient(other);
+        }
+    }
 
     /// Identifies the template, for which it may read all of it.
     public KeptOverlays(OverlaySettings settings, Path directory, OpenImage template) throws IOException {
@@ -54,11 +84,8 @@ public final class KeptOverlays implements DiskSource {
         if (client == null) {
             return null;
         }
-        if (client.isAnonymous()) {
-            throw new Rejection("a client needs a name or a TLS identity to get a kept overlay. "
-                    + ClientName.advice(settings.exportName()));
-        }
-        Path file = directory.resolve(client.fileName());
+        ClientName owner = client.isAnonymous() ? new ClientName(peer.origin(), "") : client;
+        Path file = directory.resolve(owner.fileName());
         var failure = new AtomicReference<>(new IOException("%s cannot be created; check its drive".formatted(file)));
         // One client's connections share this call, so only one of them creates the file.
         boolean exists = BriefCalls.test(file, CREATION_TIMEOUT, () -> {
@@ -73,7 +100,46 @@ public final class KeptOverlays implements DiskSource {
         if (!exists) {
             throw Objects.requireNonNull(failure.get());
         }
-        return FileCalls.call(() -> disk(file));
+        Disk disk = FileCalls.call(() -> disk(file));
+        if (client.isAnonymous()) {
+            admitAnonymous(file, peer);
+        }
+        return disk;
+    }
+
+    private void admitAnonymous(Path file, Peer peer) throws IOException {
+        Claim claim = new Claim(file, ClientProcess.of(peer));
+        String advice = ClientName.advice(settings.exportName());
+        // This comes first, so that no other client can write after the checks.
+        connected.put(peer, claim);
+        try {
+            if (isUsedByOther(claim, peer)) {
+                throw new Rejection("another client without a name uses the overlay %s. %s"
+                        .formatted(file.getFileName(), advice));
+            }
+            if (!claim.isOfSameClient(admitted.get(file)) && FileCalls.call(() -> Files.size(file)) > EMPTY_BYTES_MAX) {
+                throw new Rejection(
+                        "the overlay %s may have another client's data. %s. A named client keeps that data if you first rename the file to name-NAME.qcow2"
+                                .formatted(file.getFileName(), advice));
+            }
+        } catch (IOException e) {
+            connected.remove(peer);
+            throw e;
+        }
+        admitted.put(file, claim);
+        log.warn(file, "the client of %s has no name, and is rejected if it returns after writing. %s".formatted(file, advice));
+    }
+
+    private boolean isUsedByOther(Claim claim, Peer peer) {
+        return connected.entrySet().stream()
+                .filter(it -> !it.getKey().equals(peer) && !it.getKey().hasDisconnectedCleanly())
+                .anyMatch(it -> claim.conflictsWith(it.getValue()));
+    }
+
+    @Override
+    public void leave(Disk disk, Peer peer, Runnable release) {
+        connected.remove(peer);
+        release.run();
     }
 
     @Override

@@ -1,7 +1,6 @@
 package dev.lockstep.control.ondemand;
 
 import dev.lockstep.block.BlockDevice;
-import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
@@ -10,8 +9,6 @@ import dev.lockstep.block.overlay.BufferStore;
 import dev.lockstep.block.overlay.ByteBudget;
 import dev.lockstep.nbd.Exports.Peer;
 import java.io.IOException;
-import java.nio.file.Files;
-import java.nio.file.Path;
 import java.time.Duration;
 import java.util.HashMap;
 import java.util.LinkedHashSet;
@@ -47,23 +44,9 @@ public final class TemporaryOverlays implements DiskSource {
     /// How long a closed connection may take to complete its requests.
     private static final Duration LEAVE_TIMEOUT = Duration.ofSeconds(1);
 
-    /// Programs that connect on behalf of others. A client's next connection may come from another such process.
-    private static final Set<String> RELAYS = Set.of(
-            "nbd-client",
-            "sshd",
-            "sshd-session",
-            "ssh",
-            "socat",
-            "nc",
-            "ncat",
-            "stunnel",
-            "haproxy",
-            "nginx",
-            "docker-proxy",
-            "systemd-socket-");
-
     private final OverlaySettings settings;
     private final BufferStore store;
+    private final boolean awaitsReconnect;
 
     /// Guards: overlays, waiting, rejected, waitingLimit, isClosed, and the fields of each overlay.
     private final ReentrantLock lock = new ReentrantLock();
@@ -78,8 +61,11 @@ public final class TemporaryOverlays implements DiskSource {
     private boolean isClosed;
 
     /// Fails if the store cannot create a file.
-    public TemporaryOverlays(OverlaySettings settings, BufferStore store) throws IOException {
+    ///
+    /// @param awaitsReconnect false if no client reconnects, so that rule 1 applies to a broken connection too
+    public TemporaryOverlays(OverlaySettings settings, BufferStore store, boolean awaitsReconnect) throws IOException {
         this.settings = settings;
+        this.awaitsReconnect = awaitsReconnect;
         this.store = store.encryptedLike(settings.templateNode());
         this.store.create("overlay", settings.template().size()).close();
     }
@@ -90,7 +76,7 @@ public final class TemporaryOverlays implements DiskSource {
     /// A single client, whose connections share one overlay.
     private record Identified(ClientName client) implements Owner {}
 
-    /// Anonymous clients in a process on this host. Each connection has its own overlay.
+    /// Anonymous clients in one [ClientProcess]. Each connection has its own overlay.
     private record LocalProcess(ProcessHandle process) implements Owner {}
 
     /// Any number of anonymous clients with one address or user. Each connection has its own overlay.
@@ -104,7 +90,8 @@ public final class TemporaryOverlays implements DiskSource {
         /// Whether the owner may be several clients, so that its next connection need not be this overlay's.
         boolean isAmbiguous;
 
-        /// Whether the last connection that has used the overlay has ended without a clean disconnect.
+        /// Whether the last connection that has used the overlay has ended without a clean disconnect, so that its
+        /// client may reconnect.
         boolean isBroken;
 
         /// Keeps the disk open from the end of its first connection until the overlay ends.
@@ -134,14 +121,16 @@ public final class TemporaryOverlays implements DiskSource {
         if (client == null) {
             return null;
         }
-        ProcessHandle process = client.isAnonymous() || client.isOnlyTls() ? clientProcess(peer) : null;
+        ProcessHandle process = client.isAnonymous() || client.isOnlyTls() ? ClientProcess.of(peer) : null;
         Owner owner;
         if (client.isAnonymous()) {
             owner = process == null ? new Origin(peer.origin()) : new LocalProcess(process);
         } else {
             owner = new Identified(client);
         }
-        if (!settleConnections(owner) && client.isAnonymous()) {
+        if (!client.isAnonymous()) {
+            boolean _ = settleConnections(owner);
+        } else if (awaitsReconnect && !settleConnections(owner)) {
             throw rejection(
                     "an earlier connection from %s has a temporary overlay and does not respond, and this may be its client"
                             .formatted(peer.origin()));
@@ -149,20 +138,6 @@ public final class TemporaryOverlays implements DiskSource {
         Overlay overlay = join(owner, new User(peer, process, new CountDownLatch(1)));
         String id = client.isAnonymous() ? peer.origin() : client.toString();
         return new Disk(overlay, id, () -> open(overlay, id));
-    }
-
-    /// Returns the process that is the client, or null if it is unknown.
-    private static @Nullable ProcessHandle clientProcess(Peer peer) {
-        ProcessHandle process = peer.process();
-        if (process == null) {
-            return null;
-        }
-        try {
-            String program = FileCalls.call(() -> Files.readString(Path.of("/proc/%d/comm".formatted(process.pid()))));
-            return RELAYS.contains(program.strip()) ? null : process;
-        } catch (IOException _) {
-            return null;
-        }
     }
 
     /// Lets those of an owner's connections end whose other end is closed, because a client may reconnect before the
@@ -201,8 +176,8 @@ public final class TemporaryOverlays implements DiskSource {
             if (rejected.contains(owner)) {
                 throw owner instanceof Identified(ClientName client)
                         ? new Rejection(
-                                "the temporary overlay of %s was discarded, because too many overlays were waiting for their clients. Restart the client with a new name in the export '%s/NAME'"
-                                        .formatted(client, settings.exportName()))
+                                "the temporary overlay of %s was discarded, because too many overlays were waiting for their clients. Restart the client with a new name in the export '%s'"
+                                        .formatted(client, namedExport()))
                         : rejection(
                                 "a connection from %s has broken and lost its temporary overlay, and this may be its client"
                                         .formatted(user.peer().origin()));
@@ -214,8 +189,8 @@ public final class TemporaryOverlays implements DiskSource {
                     .orElseGet(() -> new Overlay(owner));
             if (owner instanceof Identified(ClientName client) && client.isOnlyTls() && !isOneProcess(overlay, user)) {
                 throw new Rejection(
-                        "the temporary overlay of %s is in use by another connection. If several clients have this TLS identity, connect each to the export '%s/NAME' with its own name"
-                                .formatted(client, settings.exportName()));
+                        "the temporary overlay of %s is in use by another connection. If several clients have this TLS identity, connect each to the export '%s' with its own name"
+                                .formatted(client, namedExport()));
             }
             if (overlays.add(overlay) && !own.isEmpty()) {
                 overlaysOf(owner).forEach(it -> it.isAmbiguous = true);
@@ -235,7 +210,12 @@ public final class TemporaryOverlays implements DiskSource {
     }
 
     private Rejection rejection(String cause) {
-        return new Rejection(cause + ". " + ClientName.advice(settings.exportName()));
+        return new Rejection("%s. %s. If no client reconnects by itself, pass --discard-on-break"
+                .formatted(cause, ClientName.advice(settings.exportName())));
+    }
+
+    private String namedExport() {
+        return ClientName.namedExport(settings.exportName());
     }
 
     @Override
@@ -245,7 +225,7 @@ public final class TemporaryOverlays implements DiskSource {
             Overlay overlay = (Overlay) disk.key();
             overlay.release.run();
             overlay.release = release;
-            if (peer.hasOpenedExport()) {
+            if (awaitsReconnect && peer.hasOpenedExport()) {
                 overlay.isBroken = !peer.hasDisconnectedCleanly();
             }
             User user = Objects.requireNonNull(overlay.users.remove(peer));

@@ -51,6 +51,17 @@ class ClientOverlaysIT extends OnDemandFixture {
     private static final String BY_ADDRESS = "ip-127.0.0.1.qcow2";
     private static final String BREAKING_READ = "--fault=read@7M+4k,drop";
 
+    /// Finds its write after a broken connection, and exits without a disconnect.
+    private static final String RECONNECTING_CLIENT = """
+        import nbd, sys
+        old, new = nbd.NBD(), nbd.NBD()
+        old.connect_uri(sys.argv[1])
+        old.pwrite(b'2' * 4096, 0)
+        del old
+        new.connect_uri(sys.argv[1])
+        assert new.pread(4096, 0) == b'2' * 4096
+        """;
+
     private final int port = Ports.free();
     private Path template;
     private Path overlays;
@@ -104,7 +115,7 @@ class ClientOverlaysIT extends OnDemandFixture {
     void each_anonymous_connection_has_a_temporary_overlay_that_leaves_nothing() throws IOException {
         serveOverlays(false, template);
         assertEquals(List.of(""), list());
-        assertThrows(BlockException.class, () -> connect("other"));
+        assertRejected("other/pc1", "must be 1 to 64 letters");
         RemoteDevice first = connectByTcp();
         RemoteDevice second = connectByTcp();
         assertFalse(first.export().has(NbdProtocol.FLAG_CAN_MULTI_CONN));
@@ -132,29 +143,50 @@ class ClientOverlaysIT extends OnDemandFixture {
 
     @Test
     void a_temporary_overlay_waits_for_its_client_and_for_no_other() throws IOException {
-        serveOverlays(false, BREAKING_READ, template);
+        serveOverlays(false, BREAKING_READ, "--fault=read@6M+4k,drop,nth=1", template);
         String tcp = "nbd://127.0.0.1:" + port;
-        for (String uri : List.of(tcp, "nbd+unix:///?socket=" + socket(), tcp + "//pc1")) {
-            writeAndBreak(connect(NbdUri.parse(uri)), 2);
-            Peer.run("qemu-io", "-f", "raw", "-c", "read -P 1 0 4k", uri.replace("pc1", "pc2"))
-                    .expectSuccess();
-            try (RemoteDevice again = connect(NbdUri.parse(uri))) {
-                assertHolds(again, 0, 2);
-            }
-            try (RemoteDevice next = connect(NbdUri.parse(uri))) {
-                assertHolds(next, 0, 1);
-            }
+        for (String uri : List.of(tcp, "nbd+unix:///?socket=" + socket())) {
+            Peer.run("/usr/bin/python3", "-c", RECONNECTING_CLIENT, uri).expectSuccess();
+            // That process has left an overlay behind.
+            Peer.run("qemu-io", "-f", "raw", "-c", "read -P 1 0 4k", uri).expectSuccess();
         }
-        write(connect("/pc1"), 0, 3);
-        assertHolds(connect("/pc1"), 0, 3);
+        String output = Peer.run(
+                        "qemu-io",
+                        "--image-opts",
+                        "driver=nbd,reconnect-delay=30,server.type=unix,server.path=" + socket(),
+                        "-c",
+                        "write -P 2 0 4k",
+                        "-c",
+                        "read 6M 4k",
+                        "-c",
+                        "read -P 2 0 4k")
+                .expectSuccess()
+                .output();
+        assertTrue(output.contains("read 4096/4096 bytes at offset 0"), output);
 
-        // This process has two anonymous clients, so its next connection may be either.
-        RemoteDevice other = connect("");
+        writeAndBreak(connect("pc1"), 2);
+        assertHolds(connect("pc2"), 0, 1);
+        try (RemoteDevice again = connect("pc1")) {
+            assertHolds(again, 0, 2);
+        }
+        assertHolds(connect("pc1"), 0, 1);
+        write(connect("pc1"), 0, 3);
+        assertHolds(connect("pc1"), 0, 3);
+
+        // This process has several sockets, as a relay has.
         writeAndBreak(connect(""), 4);
         assertRejected("", "has broken and lost its temporary overlay");
-        assertHolds(other, 0, 1);
-        writeAndBreak(connect("/pc2"), 5);
+        writeAndBreak(connect("pc2"), 5);
         stop();
+    }
+
+    @Test
+    void a_machine_that_reboots_gets_a_new_temporary_overlay_on_request() throws IOException {
+        serveOverlays(false, "--discard-on-break", BREAKING_READ, template);
+        for (String name : List.of("", "pc1")) {
+            writeAndBreak(connect(name), 2);
+            assertHolds(connect(name), 0, 1);
+        }
     }
 
     /// A socket in repair mode closes without sending a packet.
@@ -201,7 +233,7 @@ class ClientOverlaysIT extends OnDemandFixture {
     @Test
     void a_kept_overlay_needs_a_name_is_private_and_is_backed_up_without_its_client() throws IOException {
         serve("-xroot", "--keep-overlays=" + overlays, template);
-        assertRejected("root", "Connect to the export 'root/NAME'");
+        assertRejected("pc1", "not present");
         for (String name : List.of("", "../pc1", "a@b", "a".repeat(65))) {
             assertRejected("root/" + name, "must be 1 to 64 letters");
         }
@@ -220,6 +252,20 @@ class ClientOverlaysIT extends OnDemandFixture {
         String error = Tool.run("io", "-f", "raw", "-c", "write 0 512", template.toString())
                 .expectErrorLine();
         assertTrue(error.contains("name-pc1.qcow2"), error);
+    }
+
+    @Test
+    void an_anonymous_client_gets_no_kept_overlay_that_another_has_used() throws IOException {
+        serve("--keep-overlays=" + overlays, template);
+        connect("").close();
+        try (RemoteDevice first = connect("")) {
+            assertRejected("", "another client without a name uses");
+            write(first, 0, 2);
+        }
+        assertRejected("", "rename the file to name-NAME.qcow2");
+        awaitExports("disk");
+        Files.move(overlays.resolve(filesIn(overlays).getFirst()), overlays.resolve("name-pc1.qcow2"));
+        assertHolds(connect("pc1"), 0, 2);
     }
 
     @Test

@@ -454,7 +454,7 @@ class DirectoryIT extends OnDemandFixture {
         --directory images --minimum-block 3   | a minimum block size of 3 bytes
         --temporary-overlays -r a.raw          | --temporary-overlays and -r cannot be used together
         --keep-overlays missing a.raw          | missing is not a writable directory
-        --keep-overlays images a.raw           | pass --identify-by-address
+        --discard-on-break a.raw               | needs --temporary-overlays
         --overlay-limit 1G a.raw               | --overlay-limit needs
         --keep-overlays images null-co:// -s   | --keep-overlays and -s cannot be used together
         """)

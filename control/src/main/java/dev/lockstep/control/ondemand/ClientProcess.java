@@ -1,0 +1,62 @@
+package dev.lockstep.control.ondemand;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import dev.lockstep.block.FileCalls;
+import dev.lockstep.nbd.Exports.Peer;
+import java.io.IOException;
+import java.nio.file.DirectoryIteratorException;
+import java.nio.file.DirectoryStream;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import org.jspecify.annotations.Nullable;
+
+/// Recognises an anonymous client on this host by its process.
+///
+/// A relay's process identifies nobody: it may carry several clients, and a client's next connection may come from
+/// another process. A relay has a second socket, to its client, so a process with several counts only if it is QEMU.
+final class ClientProcess {
+    private ClientProcess() {}
+
+    /// Returns the process that is a connection's client, or null if it is unknown or may be a relay. It may block.
+    static @Nullable ProcessHandle of(Peer peer) {
+        ProcessHandle process = peer.process();
+        if (process == null) {
+            return null;
+        }
+        Path directory = Path.of("/proc/" + process.pid());
+        try {
+            return FileCalls.call(() -> isQemu(directory) || countSockets(directory) == 1) ? process : null;
+        } catch (IOException | DirectoryIteratorException _) {
+            // The process has ended, or belongs to another user.
+            return null;
+        }
+    }
+
+    /// Reads the command line, because `-name process=` replaces the process's name.
+    private static boolean isQemu(Path process) throws IOException {
+        String commandLine = new String(Files.readAllBytes(process.resolve("cmdline")), UTF_8);
+        String program = commandLine.split("\0", 2)[0];
+        String name = program.substring(program.lastIndexOf('/') + 1);
+        return name.startsWith("qemu") || name.equals("kvm");
+    }
+
+    private static int countSockets(Path process) throws IOException {
+        int count = 0;
+        try (DirectoryStream<Path> sockets = Files.newDirectoryStream(process.resolve("fd"), ClientProcess::isSocket)) {
+            for (Path _ : sockets) {
+                count++;
+            }
+        }
+        return count;
+    }
+
+    private static boolean isSocket(Path descriptor) {
+        try {
+            return Files.readSymbolicLink(descriptor).toString().startsWith("socket:");
+        } catch (IOException _) {
+            // The descriptor has been closed.
+            return false;
+        }
+    }
+}
