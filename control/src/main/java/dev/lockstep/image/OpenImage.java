@@ -79,7 +79,20 @@ public final class OpenImage implements AutoCloseable, BitmapBridge {
     public static OpenImage open(Graph graph, Options tree, Inherited defaults, Registry drivers)
             throws BlockException {
         QuorumTree.requireOneLayout(tree, defaults, drivers);
-        return new OpenImage(graph, tree, defaults, drivers);
+        OpenImage image = new OpenImage(graph, tree, defaults, drivers);
+        if (tree.find("backing") == null) {
+            try {
+                TemplateExtension.requireWholeBacking(image.image);
+            } catch (BlockException e) {
+                try {
+                    image.close();
+                } catch (IOException closing) {
+                    e.addSuppressed(closing);
+                }
+                throw e;
+            }
+        }
+        return image;
     }
 
     private OpenImage(Graph graph, Options tree, Inherited defaults, Registry registry) throws BlockException {

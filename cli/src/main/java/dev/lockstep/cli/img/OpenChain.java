@@ -10,11 +10,11 @@ import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Opened;
 import dev.lockstep.block.open.Options;
-import dev.lockstep.control.ondemand.TemplateRecord;
 import dev.lockstep.image.BaseRule;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.NeededFiles;
 import dev.lockstep.image.OpenImage;
+import dev.lockstep.image.TemplateExtension;
 import dev.lockstep.image.switches.ReplicaState;
 import java.util.ArrayDeque;
 import java.util.Deque;
@@ -82,7 +82,7 @@ final class OpenChain implements AutoCloseable {
                 }
                 boolean readOnly = index < layers && (index > 0 || topReadOnly);
                 images.push(Images.drivers(spec).open(graph, tree, writable.withReadOnly(readOnly)));
-                TemplateRecord.requireWholeBacking(images.getFirst().root());
+                TemplateExtension.requireWholeBacking(images.getFirst().root());
             }
             done = true;
             return new OpenChain(graph, images, committed);

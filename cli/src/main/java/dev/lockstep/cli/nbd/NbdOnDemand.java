@@ -43,8 +43,9 @@ final class NbdOnDemand {
     @Option(
             names = "--keep-overlays",
             paramLabel = "DIR",
-            description = "Do not modify FILE. Each client writes to its own qcow2 file in DIR, which is named after "
-                    + "its TLS identity, or after the NAME with which it connects: as the export's name, or with -x as EXPORT/NAME. Implies -t and -e 0.")
+            description =
+                    "Do not modify FILE. Each client writes to its own qcow2 file in DIR, which is named after "
+                            + "its TLS identity, or after the NAME with which it connects: as the export's name, or with -x as EXPORT/NAME. Implies -t and -e 0.")
     private @Nullable Path kept;
 
     @Option(
@@ -55,8 +56,9 @@ final class NbdOnDemand {
 
     @Option(
             names = "--discard-on-break",
-            description = "Discard a temporary overlay also when its connection breaks, so that a machine that reboots "
-                    + "gets a new one. A client that reconnects by itself, as QEMU does, then loses its writes unnoticed.")
+            description =
+                    "Discard a temporary overlay also when its connection breaks, so that a machine that reboots "
+                            + "gets a new one. A client that reconnects by itself, as QEMU does, then loses its writes unnoticed.")
     private boolean discardOnBreak;
 
     @Option(

@@ -114,8 +114,8 @@ public final class KeptOverlays implements DiskSource {
         connected.put(peer, claim);
         try {
             if (isUsedByOther(claim, peer)) {
-                throw new Rejection("another client without a name uses the overlay %s. %s"
-                        .formatted(file.getFileName(), advice));
+                throw new Rejection(
+                        "another client without a name uses the overlay %s. %s".formatted(file.getFileName(), advice));
             }
             if (!claim.isOfSameClient(admitted.get(file)) && FileCalls.call(() -> Files.size(file)) > EMPTY_BYTES_MAX) {
                 throw new Rejection(
@@ -127,7 +127,10 @@ public final class KeptOverlays implements DiskSource {
             throw e;
         }
         admitted.put(file, claim);
-        log.warn(file, "the client of %s has no name, and is rejected if it returns after writing. %s".formatted(file, advice));
+        log.warn(
+                file,
+                "the client of %s has no name, and is rejected if it returns after writing. %s"
+                        .formatted(file, advice));
     }
 
     private boolean isUsedByOther(Claim claim, Peer peer) {

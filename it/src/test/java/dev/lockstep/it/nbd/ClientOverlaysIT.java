@@ -308,7 +308,7 @@ class ClientOverlaysIT extends OnDemandFixture {
     }
 
     @Test
-    void an_overlay_that_names_the_whole_disk_is_not_committed_until_the_server_has_corrected_it() throws IOException {
+    void an_overlay_that_names_the_whole_disk_is_not_used_until_the_server_has_corrected_it() throws IOException {
         serveOverlays(true, "-f", "raw", "-o1M", template);
         write(connectByTcp(), 0, 2);
         stop();
@@ -327,6 +327,9 @@ class ClientOverlaysIT extends OnDemandFixture {
             qcow2.storeExtension(new UnknownExtension(record.type(), StandardCharsets.UTF_8.encode(text)));
         }
         String error = Tool.run("img", "commit", overlay.toString()).expectErrorLine();
+        assertTrue(error.contains("the same -P or -o as before"), error);
+        error = Tool.run("img", "convert", "" + overlay, directory + "/flat.raw")
+                .expectErrorLine();
         assertTrue(error.contains("the same -P or -o as before"), error);
         serveOverlays(true, "-f", "raw", "-o1M", template);
         assertHolds(connectByTcp(), 0, 2);
