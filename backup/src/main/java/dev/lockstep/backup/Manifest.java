@@ -49,10 +49,12 @@ public record Manifest(
     public static final String FILE = "manifest.json";
 
     /// Version 2 added `pinned`, `history`, `source`, `compressed` and `encrypted`. Version 3 added `revision`,
-    /// `lastId`, `garbage`, `sourceId`, `attachments` and `chunked`. Version 4 added `lost`.
-    public static final int VERSION = 4;
+    /// `lastId`, `garbage`, `sourceId`, `attachments` and `chunked`. Version 4 added `lost`, and version 5
+    /// `sourceEncrypted`. The lowest version that suffices is written, so that earlier releases can share a
+    /// repository.
+    public static final int VERSION = 5;
 
-    /// What is written while no backup has lost blocks, so that hosts of the previous release can share a repository.
+    private static final int VERSION_WITH_LOSS = 4;
     private static final int VERSION_WITHOUT_LOSS = 3;
 
     /// The names of image files.
@@ -103,7 +105,8 @@ public record Manifest(
                             it.bitmaps(),
                             it.history(),
                             it.source(),
-                            it.lost()))
+                            it.lost(),
+                            it.sourceEncrypted()))
                     .toList();
             return new Backup(id, time, pinned, renamed, sourceId, attachments);
         }
@@ -121,6 +124,7 @@ public record Manifest(
     /// @param history the same in all backups of one disk: its first image's name, or in format 1 the disk's name
     /// @param source the disk's identity; null if the backup was written in format 1
     /// @param lost the ranges that the source could not read, in ascending order. The image has zeroes there
+    /// @param sourceEncrypted whether the server encrypted the disk, and the backup is encrypted too
     public record Disk(
             String name,
             long sizeBytes,
@@ -128,7 +132,8 @@ public record Manifest(
             List<String> bitmaps,
             String history,
             @Nullable String source,
-            @JsonInclude(JsonInclude.Include.NON_EMPTY) List<Range> lost) {
+            @JsonInclude(JsonInclude.Include.NON_EMPTY) List<Range> lost,
+            @JsonInclude(JsonInclude.Include.NON_DEFAULT) boolean sourceEncrypted) {
         /// Begins the history of a read-only medium, which is kept only for as long as the disks beside it are.
         public static final String MEDIUM = "medium:";
 
@@ -361,11 +366,12 @@ public record Manifest(
     }
 
     private static int versionFor(List<Backup> backups) {
-        return backups.stream()
-                        .flatMap(backup -> backup.disks().stream())
-                        .allMatch(disk -> disk.lost().isEmpty())
-                ? VERSION_WITHOUT_LOSS
-                : VERSION;
+        List<Disk> disks =
+                backups.stream().flatMap(backup -> backup.disks().stream()).toList();
+        if (disks.stream().anyMatch(Disk::sourceEncrypted)) {
+            return VERSION;
+        }
+        return disks.stream().allMatch(disk -> disk.lost().isEmpty()) ? VERSION_WITHOUT_LOSS : VERSION_WITH_LOSS;
     }
 
     Manifest withGarbage(int usedId, List<String> files) {

@@ -175,7 +175,8 @@ public record SnapshotBackup(
                     disk.source(),
                     source.lost().stream()
                             .map(it -> new Manifest.Range(it.offset(), it.length()))
-                            .toList()));
+                            .toList(),
+                    /* sourceEncrypted= */ false));
         }
         return copied;
     }

@@ -122,7 +122,8 @@ class DirectoryRepositoryTest extends RepositoryContract {
             }
             image.zero(7, disk.length - 7, WriteFlag.NONE);
             image.write(0, ByteBuffer.wrap(contents(disk.length)), WriteFlag.NONE);
-            Manifest.Disk entry = new Manifest.Disk("a", disk.length, "000001-a.qcow2", List.of(), "a", "a", List.of());
+            Manifest.Disk entry =
+                    new Manifest.Disk("a", disk.length, "000001-a.qcow2", List.of(), "a", "a", List.of(), false);
             repository.commit(
                     List.of(new Manifest.Backup(1, "2026-01-01T00:00:00Z", false, List.of(entry), null, null)),
                     Map.of(entry.file(), image.finish()));

@@ -151,7 +151,8 @@ abstract class RepositoryContract extends RepositoryFixture {
             throws IOException {
         return writer.commit(
                 Instant.now(),
-                List.of(new Manifest.Disk("a", contents.length, writer.file("a"), List.of(), "a", "a", List.of())),
+                List.of(new Manifest.Disk(
+                        "a", contents.length, writer.file("a"), List.of(), "a", "a", List.of(), false)),
                 "s2",
                 repository.manifest().backups());
     }

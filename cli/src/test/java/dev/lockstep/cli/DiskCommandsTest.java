@@ -380,6 +380,10 @@ class DiskCommandsTest {
         commands.expect(1, "--decrypt", backup + "@vault");
         run(backup + "@vault --encrypt --key-file @key");
         run(backup + "@plain --decrypt");
+        String restore = "backup restore --repo @vault --key-file @key @restored";
+        commands.expect(1, "--decrypt", restore);
+        run(restore + " --decrypt");
+        run("backup restore --repo @plain @other");
 
         run("img create -f raw @base 1M");
         run("img create%s-f qcow2 -o encrypt.format=luks,encrypt.key-secret=key,encrypt.iter-time=1 -b base -F raw @mid"

@@ -71,6 +71,8 @@ final class BackupRun {
 
     private final Map<Source.Part, List<Manifest.Range>> lost = new LinkedHashMap<>();
 
+    private List<Source.Part> encryptedParts = List.of();
+
     /// Whether the jobs need `decrypt`, because the server cannot see what this command does with the data.
     private boolean passesDecrypt;
 
@@ -161,7 +163,11 @@ final class BackupRun {
     private void checkEncryption(List<Source> sources, Map<String, JsonNode> nodes)
             throws IOException, InterruptedException {
         Set<String> encrypted = server.encryptedDisks(nodes);
-        if (sources.stream().map(Source::node).noneMatch(encrypted::contains)) {
+        encryptedParts = sources.stream()
+                .filter(source -> encrypted.contains(source.node()))
+                .flatMap(source -> source.parts().stream())
+                .toList();
+        if (encryptedParts.isEmpty()) {
             return;
         }
         if (!repository.hasKey() && !request.decrypt()) {
@@ -299,7 +305,8 @@ final class BackupRun {
                     peerCovered ? List.of(bitmap(part), peerBitmap(part)) : List.of(bitmap(part)),
                     previous == null ? file : previous.history(),
                     part.identities().getFirst(),
-                    lost.getOrDefault(part, List.of())));
+                    lost.getOrDefault(part, List.of()),
+                    repository.hasKey() && encryptedParts.contains(part)));
         }
         List<Manifest.Backup> backups = new ArrayList<>();
         for (Manifest.Backup backup : repository.manifest().backups()) {

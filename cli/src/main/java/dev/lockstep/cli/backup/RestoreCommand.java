@@ -3,6 +3,7 @@ package dev.lockstep.cli.backup;
 import dev.lockstep.backup.Manifest;
 import dev.lockstep.backup.Repository;
 import dev.lockstep.backup.Restorer;
+import dev.lockstep.block.graph.EncryptionRule;
 import dev.lockstep.block.open.FormatGuess;
 import dev.lockstep.cli.common.ClusterOption;
 import dev.lockstep.cli.common.DriveClassConverter;
@@ -71,6 +72,9 @@ final class RestoreCommand extends RepositoryCommand.WithKey {
             description =
                     "Overwrite a file, device or export that contains data, or a volume or guest that exists. Its contents are lost, but a volume keeps them as a snapshot.")
     private boolean force;
+
+    @Option(names = "--decrypt", description = "Allow a file or device to store an encrypted disk as plain text.")
+    private boolean decrypt;
 
     @Parameters(arity = "0..1", paramLabel = "TARGET", description = "The file, block device or NBD URI to write.")
     private @Nullable String target;
@@ -221,6 +225,11 @@ final class RestoreCommand extends RepositoryCommand.WithKey {
             Manifest.Backup backup = match.in(repository);
             Manifest.Disk disk = BackupList.disk(backup, name);
             if (uri == null) {
+                if (disk.sourceEncrypted() && !decrypt) {
+                    throw EncryptionRule.refusal(
+                            target,
+                            "Serve an encrypted image with `lockstep nbd` and restore to its NBD URI, or pass --decrypt");
+                }
                 if (format == Restorer.Format.QCOW2) {
                     FormatGuess.checkNewName(target, "qcow2");
                 }

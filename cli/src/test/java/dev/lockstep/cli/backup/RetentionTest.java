@@ -34,7 +34,7 @@ class RetentionTest {
                     backups.size() + 1,
                     time,
                     false,
-                    List.of(new Manifest.Disk(disk, 0, file, List.of(), disk, "", List.of())),
+                    List.of(new Manifest.Disk(disk, 0, file, List.of(), disk, "", List.of(), false)),
                     null,
                     null));
         }

@@ -429,7 +429,14 @@ class BackupsTest {
                     Time.now().plusSeconds(1).toString(),
                     false,
                     List.of(new Manifest.Disk(
-                            VOLUME, disk.sizeBytes(), disk.file(), List.of(), disk.file(), "the pair 1", List.of())),
+                            VOLUME,
+                            disk.sizeBytes(),
+                            disk.file(),
+                            List.of(),
+                            disk.file(),
+                            "the pair 1",
+                            List.of(),
+                            false)),
                     null,
                     null);
             Files.write(
