@@ -1,5 +1,6 @@
 package dev.lockstep.control.blockjob;
 
+import dev.lockstep.block.AbandonableCalls;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.FileCalls;
@@ -15,6 +16,10 @@ import dev.lockstep.control.node.TargetConsent;
 import dev.lockstep.control.node.TargetRules;
 import java.io.IOException;
 import java.time.Duration;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicLong;
+import java.util.concurrent.atomic.AtomicReference;
+import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
@@ -24,6 +29,9 @@ final class TargetCheck {
 
     /// How long the command that starts a mirror reads its target, before it leaves that to the job.
     private static final Duration COMMAND_TIME = Duration.ofSeconds(1);
+
+    /// How long the command that starts a backup waits for one read of its target.
+    private static final Duration READ_TIMEOUT = Duration.ofSeconds(20);
 
     private final TargetRules rules;
     private final Node source;
@@ -56,7 +64,14 @@ final class TargetCheck {
 
     /// Runs the whole check. A backup needs that before its point in time, as a guest's write goes to the target.
     void run() throws IOException {
-        run(new BlankCheck.Observer() {});
+        try {
+            run(new BlankCheck.Observer() {}, READ_TIMEOUT);
+        } catch (TimeIsUp e) {
+            throw new IOException(
+                    "cannot check that node '%s' is blank: it has not responded for %d s. Check its storage"
+                            .formatted(target.node(), READ_TIMEOUT.toSeconds()),
+                    e);
+        }
     }
 
     /// Runs the check for a short time.
@@ -65,14 +80,16 @@ final class TargetCheck {
     boolean runBriefly() throws IOException {
         long deadline = System.nanoTime() + COMMAND_TIME.toNanos();
         try {
-            run(new BlankCheck.Observer() {
-                @Override
-                public void beforeRead() throws TimeIsUp {
-                    if (System.nanoTime() - deadline > 0) {
-                        throw new TimeIsUp();
-                    }
-                }
-            });
+            run(
+                    new BlankCheck.Observer() {
+                        @Override
+                        public void beforeRead() throws TimeIsUp {
+                            if (System.nanoTime() - deadline > 0) {
+                                throw new TimeIsUp();
+                            }
+                        }
+                    },
+                    COMMAND_TIME);
             return true;
         } catch (TimeIsUp _) {
             return false;
@@ -82,7 +99,7 @@ final class TargetCheck {
     /// Runs the whole check in a job, which can be paused and cancelled meanwhile.
     void runIn(LiveJob job) throws BlockException {
         try {
-            run(observer(job));
+            run(observer(job), AbandonableCalls.UNLIMITED);
         } catch (IOException e) {
             // The job table reduces the other kinds to their `strerror` text.
             throw new BlockException(Kind.INVALID, String.valueOf(e.getMessage()), e);
@@ -99,7 +116,7 @@ final class TargetCheck {
         };
     }
 
-    private void run(BlankCheck.Observer observer) throws IOException {
+    private void run(BlankCheck.Observer observer, Duration readTimeout) throws IOException {
         if (!consent.decrypt()) {
             Graph graph = rules.names().graph();
             Node base = sync == Sync.TOP ? TargetImages.below(graph, source) : null;
@@ -113,9 +130,42 @@ final class TargetCheck {
             return;
         }
         if (!target.isNew() && !rules.isOwn(source, claim.storage())) {
-            rules.requireBlank(target.node(), check);
+            requireBlank(observer, readTimeout);
         }
         attempt(claim::take);
+    }
+
+    /// Reads the target on another thread, which is left behind if the target hangs.
+    private void requireBlank(BlankCheck.Observer observer, Duration readTimeout) throws IOException {
+        AtomicLong reads = new AtomicLong();
+        AtomicBoolean isAbandoned = new AtomicBoolean();
+        AtomicReference<@Nullable IOException> failure = new AtomicReference<>();
+        BlankCheck check = TargetConsent.check(false, new BlankCheck.Observer() {
+            @Override
+            public void beforeRead() throws IOException {
+                if (isAbandoned.get()) {
+                    throw new TimeIsUp();
+                }
+                reads.incrementAndGet();
+                observer.beforeRead();
+            }
+        });
+        try {
+            new AbandonableCalls().run(readTimeout, reads::get, () -> {
+                try {
+                    rules.requireBlank(target.node(), check);
+                } catch (IOException e) {
+                    failure.set(e);
+                }
+            });
+        } catch (BlockException e) {
+            isAbandoned.set(true);
+            throw e.kind() == Kind.TIMEOUT ? new TimeIsUp() : e;
+        }
+        IOException refusal = failure.get();
+        if (refusal != null) {
+            throw refusal;
+        }
     }
 
     /// A blank target may have overlays, as the images of later incremental backups may be created in advance.

@@ -77,7 +77,8 @@ class StalledTargetIT {
                 .asText();
         startReadyMirror(monitor, disk);
         stall.run();
-        startJob(monitor, BACKUP, "backup", disk, "'cbw-timeout': 1");
+        // A server that hangs cannot show that its export is blank.
+        startJob(monitor, BACKUP, "backup", disk, "'cbw-timeout': 1, 'force': " + (storage == Storage.NBD));
         RemoteDevice guest = connect(server);
         Pending write = write(guest);
         // The write has passed the backup's filter when the disk has it, and then waits for the mirror.
@@ -112,7 +113,7 @@ class StalledTargetIT {
                 .findPath("node-name")
                 .asText();
         stall.run();
-        startJob(monitor, BACKUP, "backup", disk, "'cbw-timeout': 0");
+        startJob(monitor, BACKUP, "backup", disk, "'cbw-timeout': 0, 'force': " + (storage == Storage.NBD));
         Pending write = waitingWrite(connect(server));
         server.signal("TERM");
         write.await();
