@@ -16,6 +16,7 @@ import dev.lockstep.block.graph.Resizable;
 import dev.lockstep.block.graph.Step;
 import dev.lockstep.block.graph.StepObserver;
 import java.nio.ByteBuffer;
+import java.time.Instant;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Set;
@@ -145,12 +146,7 @@ public final class HostFile {
         if (offset > file.size() - source.remaining()) {
             grow(offset + source.remaining());
         }
-        long began = log.beginWrite();
-        try {
-            contents.write(offset, source, WriteFlag.NONE);
-        } finally {
-            log.endWrite(began);
-        }
+        modify(() -> contents.write(offset, source, WriteFlag.NONE));
     }
 
     /// Makes the storage allocate a range, so that a later write to it needs no free space. The range is
@@ -200,11 +196,11 @@ public final class HostFile {
 
     /// Writes the buffer if that is possible without blocking.
     public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
-        long began = log.beginWrite();
+        log.beginWrite();
         try {
             return offset <= file.size() - source.remaining() && contents.writeNow(offset, source);
         } finally {
-            log.endWrite(began);
+            log.endWrite(0);
         }
     }
 
@@ -236,7 +232,8 @@ public final class HostFile {
     }
 
     private void modify(Attempts.Attempt<BlockException> call) throws BlockException {
-        long began = log.beginWrite();
+        long began = Instant.now().toEpochMilli();
+        log.beginWrite();
         try {
             call.make();
         } finally {

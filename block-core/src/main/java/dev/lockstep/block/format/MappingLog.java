@@ -6,6 +6,7 @@ import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.Simulation;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.quorum.state.ImageSite;
 import java.io.IOException;
 import java.nio.file.Path;
 import java.time.Instant;
@@ -13,6 +14,8 @@ import java.util.List;
 import java.util.Objects;
 import java.util.Set;
 import java.util.concurrent.ThreadLocalRandom;
+import java.util.concurrent.atomic.AtomicInteger;
+import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
@@ -59,12 +62,20 @@ public final class MappingLog {
     private @Nullable MappingLogSite site;
     private volatile boolean isEnabled;
 
+    private volatile MappingLogStorage storage;
+
     /// The device behind `image` when the file was last created, or null before that.
-    private volatile @Nullable BlockDevice storage;
+    private volatile @Nullable BlockDevice device;
+
+    /// The exports that were connected then, or null if the storage is a local file, to which none can be added.
+    private volatile @Nullable List<ImageSite> exports;
 
     private volatile boolean wantsGrowth;
     private volatile boolean hasTimes;
     private volatile boolean isBehind;
+
+    private final AtomicInteger writesInFlight = new AtomicInteger();
+    private final AtomicLong earliestMillis = new AtomicLong();
 
     /// Guards: the contents of `file`, its removal, and the fields below. Never held during a file call.
     private final ReentrantLock lock = new ReentrantLock();
@@ -76,9 +87,10 @@ public final class MappingLog {
 
     private long missed;
 
-    private int writesInFlight;
-    private long earliestMillis;
     private long latestMillis;
+
+    /// Whether each write must update the times in `file`, because that has changes. Read without the lock.
+    private volatile boolean needsTimes;
 
     /// A change of a table. The format defines the meaning of its three numbers.
     public record Change(long key, long one, long other) {}
@@ -116,6 +128,7 @@ public final class MappingLog {
 
     MappingLog(Gate image) {
         this.image = image;
+        storage = new MappingLogStorage(image, null);
     }
 
     /// Replays the log of a killed process, and starts to log if the image is writable. An image outside a graph has
@@ -125,9 +138,10 @@ public final class MappingLog {
         if (node == null || VOLATILE_DRIVERS.contains(node.driver()) || Simulation.isActive()) {
             return;
         }
+        storage = new MappingLogStorage(image, format.dataFile());
         try {
             site = FileCalls.call(() -> MappingLogSite.of(image, format.token()));
-            MappingLogReader reader = new MappingLogReader(image.description(), site, format.token(), readOnly);
+            MappingLogReader reader = new MappingLogReader(storage, site, format.token(), readOnly);
             List<Change> changes = FileCalls.call(reader::read);
             if (!changes.isEmpty()) {
                 if (!format.replay(changes)) {
@@ -150,10 +164,10 @@ public final class MappingLog {
     /// @param token as from [Owner#token]
     public static boolean awaitsReplay(Gate image, int token) throws BlockException {
         try {
-            return FileCalls.call(
-                    () -> !new MappingLogReader(image.description(), MappingLogSite.of(image, token), token, true)
-                            .read()
-                            .isEmpty());
+            return FileCalls.call(() -> !new MappingLogReader(
+                            new MappingLogStorage(image, null), MappingLogSite.of(image, token), token, true)
+                    .read()
+                    .isEmpty());
         } catch (IOException e) {
             throw failure(image, e);
         }
@@ -175,7 +189,7 @@ public final class MappingLog {
         }
         resizing.lock();
         try {
-            if (isEnabled && !image.device().equals(storage)) {
+            if (isEnabled && !coversStorage()) {
                 create();
             }
             if (wantsGrowth) {
@@ -187,42 +201,49 @@ public final class MappingLog {
     }
 
     private boolean isPrepared() {
-        return !isEnabled || (image.device().equals(storage) && !wantsGrowth);
+        return !isEnabled || (coversStorage() && !wantsGrowth);
     }
 
-    /// Also replaces the log after a job has moved the image's file.
+    private boolean coversStorage() {
+        List<ImageSite> known = exports;
+        return image.device().equals(device) && (known == null || known.containsAll(storage.exports()));
+    }
+
+    /// Also replaces the log after a job has moved the image's file, or an export has connected.
     private void create() throws BlockException {
         Owner format = Objects.requireNonNull(owner);
-        boolean hasMoved = storage != null;
+        boolean hasMoved = device != null;
+        List<ImageSite> connected = storage.exports();
         boolean _ = delete();
         int token = format.canStoreToken() ? ThreadLocalRandom.current().nextInt(1, Integer.MAX_VALUE) : 0;
         FileCalls.run(() -> {
-            file = createFile(format, token, hasMoved);
+            file = createFile(token, hasMoved);
         });
-        if (exists()) {
-            try {
-                format.storeToken(token);
-            } catch (BlockException e) {
-                boolean _ = delete();
-                throw e;
-            }
+        try {
+            format.storeToken(exists() ? token : 0);
+        } catch (BlockException e) {
+            boolean _ = delete();
+            throw e;
         }
-        storage = image.device();
+        boolean isLocalFile =
+                connected.isEmpty() && Objects.requireNonNull(site).image() != null;
+        exports = isLocalFile ? null : connected;
+        device = image.device();
     }
 
     /// Returns null if the image cannot have a log.
-    private @Nullable MappingLogFile createFile(Owner format, int token, boolean hasMoved) {
+    private @Nullable MappingLogFile createFile(int token, boolean hasMoved) {
         try {
             // The site from the opening stays right if the file has been renamed since.
             MappingLogSite where = Objects.requireNonNull(site);
             if (hasMoved || where.image() == null) {
                 where = MappingLogSite.of(image, token);
             }
-            Gate data = Objects.requireNonNullElse(format.dataFile(), image);
-            boolean isLocal = MappingLogSite.keepsWrites(image) && MappingLogSite.keepsWrites(data);
-            hasTimes = isLocal && where.hasTimes();
-            if (isLocal && (hasTimes || token != 0)) {
-                return createFile(where, token);
+            Set<Long> servers = storage.servers();
+            hasTimes = servers != null && where.hasTimes();
+            boolean showsOtherWriters = hasTimes || token != 0;
+            if (servers != null && servers.size() <= MappingLogFile.SERVERS_MAX && showsOtherWriters) {
+                return createFile(where, token, servers);
             }
             LOG.info("{}: this storage has no mapping log, so each allocating write is flushed", image.description());
         } catch (IOException e) {
@@ -234,14 +255,14 @@ public final class MappingLog {
         return null;
     }
 
-    private static MappingLogFile createFile(MappingLogSite where, int token) throws IOException {
+    private static MappingLogFile createFile(MappingLogSite where, int token, Set<Long> servers) throws IOException {
         IOException failure = null;
         for (Path path : where.newPaths()) {
             boolean exists = false;
             try {
                 where.create(path);
                 exists = true;
-                return new MappingLogFile(path, where.origin(), token);
+                return new MappingLogFile(path, where.origin(), token, servers);
             } catch (IOException e) {
                 boolean _ = exists && path.toFile().delete();
                 failure = e;
@@ -291,6 +312,8 @@ public final class MappingLog {
                 return;
             }
             if (file.count() == 0) {
+                // A write that begins now either sees this, or is counted below.
+                needsTimes = hasTimes;
                 storeTimes(file);
             }
             file.append(key, one, other);
@@ -326,6 +349,7 @@ public final class MappingLog {
             long later = logged - position.logged();
             if (file != null && file.count() > later) {
                 file.drop((int) (file.count() - later));
+                needsTimes &= later > 0;
             }
         } finally {
             lock.unlock();
@@ -345,47 +369,43 @@ public final class MappingLog {
         }
     }
 
-    /// Notes that a write to the image's file begins, and returns the argument of [#endWrite].
-    long beginWrite() {
-        if (!isEnabled) {
-            return 0;
-        }
-        lock.lock();
-        try {
-            writesInFlight++;
-            return storeTimesIfUsed();
-        } finally {
-            lock.unlock();
-        }
+    /// Notes that a write to the image's file begins. While the log is empty, that takes no lock and reads no clock.
+    void beginWrite() {
+        writesInFlight.incrementAndGet();
+        updateTimes();
     }
 
+    /// Notes that a write has ended.
+    ///
+    /// @param beganMillis when it began, or 0 if that is unknown
     void endWrite(long beganMillis) {
-        if (beganMillis == 0) {
+        writesInFlight.decrementAndGet();
+        if (beganMillis - TICK_MILLIS > earliestMillis.get()) {
+            earliestMillis.accumulateAndGet(beganMillis - TICK_MILLIS, Math::max);
+        }
+        updateTimes();
+    }
+
+    private void updateTimes() {
+        if (!needsTimes) {
             return;
         }
         lock.lock();
         try {
-            writesInFlight--;
-            earliestMillis = Math.max(earliestMillis, beganMillis - TICK_MILLIS);
-            long _ = storeTimesIfUsed();
+            if (file != null) {
+                storeTimes(file);
+            }
         } finally {
             lock.unlock();
         }
     }
 
-    private long storeTimesIfUsed() {
-        if (file == null || file.count() == 0 || !hasTimes) {
-            return Instant.now().toEpochMilli();
-        }
-        return storeTimes(file);
-    }
-
-    /// Stores the bounds of the modification time that this process can have given the image, and returns the time.
-    private long storeTimes(MappingLogFile target) {
-        long now = Instant.now().toEpochMilli();
-        latestMillis = Math.max(latestMillis, now);
-        target.setTimes(earliestMillis, latestMillis + (writesInFlight > 0 ? IN_FLIGHT_MILLIS : 0));
-        return now;
+    /// Stores the bounds of the modification time that this process can have given the image.
+    private void storeTimes(MappingLogFile target) {
+        // A write that ends after this has been read calls this method again.
+        long margin = writesInFlight.get() > 0 ? IN_FLIGHT_MILLIS : 0;
+        latestMillis = Math.max(latestMillis, Instant.now().toEpochMilli());
+        target.setTimes(earliestMillis.get(), latestMillis + margin);
     }
 
     /// Whether the log has a file, which [#close] deletes.

@@ -16,7 +16,9 @@ import java.nio.channels.OverlappingFileLockException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
+import java.util.HashSet;
 import java.util.List;
+import java.util.Set;
 import org.jspecify.annotations.Nullable;
 
 /// The memory-mapped file of a [MappingLog]; `docs/design/mapping-log.md` has the format. Not thread-safe.
@@ -35,8 +37,13 @@ final class MappingLogFile {
     private static final int RANGE_AT = 4;
     private static final int EARLIEST_AT = 5;
     private static final int LATEST_AT = 6;
+    private static final int SERVERS_AT = 7;
 
-    private static final int HEADER_WORDS = 8;
+    private static final int HEADER_WORDS = 32;
+
+    /// The most exports that a log can depend on.
+    static final int SERVERS_MAX = HEADER_WORDS - SERVERS_AT;
+
     private static final int RECORD_WORDS = 3;
     private static final int FIRST_BYTES = 256 << 10;
     private static final int BYTES_MAX = 16 << 20;
@@ -53,14 +60,21 @@ final class MappingLogFile {
 
     /// The contents of a log that a process has left.
     ///
+    /// @param servers see [MappingLogStorage#servers]
     /// @param earliestMillis the lower bound of the image's modification time
     /// @param latestMillis its upper bound
-    record Contents(long origin, int token, long earliestMillis, long latestMillis, List<MappingLog.Change> changes) {}
+    record Contents(
+            long origin,
+            int token,
+            Set<Long> servers,
+            long earliestMillis,
+            long latestMillis,
+            List<MappingLog.Change> changes) {}
 
     record Mapping(Arena arena, MemorySegment memory) {}
 
     /// Initializes an empty file, and locks it for as long as this process has it open.
-    MappingLogFile(Path path, long origin, int token) throws IOException {
+    MappingLogFile(Path path, long origin, int token, Set<Long> servers) throws IOException {
         this.path = path;
         inode = Files.getAttribute(path, "unix:ino");
         channel = FileChannel.open(path, READ, WRITE, NOFOLLOW_LINKS);
@@ -74,6 +88,10 @@ final class MappingLogFile {
         put(VERSION_AT, VERSION);
         put(ORIGIN_AT, origin);
         put(TOKEN_AT, token);
+        int at = SERVERS_AT;
+        for (long server : servers) {
+            put(at++, server);
+        }
         put(0, MAGIC);
     }
 
@@ -100,9 +118,14 @@ final class MappingLogFile {
             for (int at = (int) Math.min(from, to); at < to; at += RECORD_WORDS) {
                 changes.add(new MappingLog.Change(words.get(at), words.get(at + 1), words.get(at + 2)));
             }
+            Set<Long> servers = new HashSet<>();
+            for (int at = SERVERS_AT; at < HEADER_WORDS; at++) {
+                servers.add(words.get(at));
+            }
             return new Contents(
                     words.get(ORIGIN_AT),
                     (int) words.get(TOKEN_AT),
+                    servers,
                     words.get(EARLIEST_AT),
                     words.get(LATEST_AT),
                     changes);

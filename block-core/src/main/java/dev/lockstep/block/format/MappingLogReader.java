@@ -11,6 +11,7 @@ import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.List;
+import java.util.Set;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -21,6 +22,7 @@ final class MappingLogReader {
     private static final Logger LOG = LoggerFactory.getLogger(MappingLogReader.class);
 
     private final String description;
+    private final MappingLogStorage storage;
     private final MappingLogSite site;
     private final int token;
     private final boolean readOnly;
@@ -29,8 +31,9 @@ final class MappingLogReader {
     private boolean hasLoss;
 
     /// @param token that of the image, or 0
-    MappingLogReader(String description, MappingLogSite site, int token, boolean readOnly) {
-        this.description = description;
+    MappingLogReader(MappingLogStorage storage, MappingLogSite site, int token, boolean readOnly) {
+        description = storage.image().description();
+        this.storage = storage;
         this.site = site;
         this.token = token;
         this.readOnly = readOnly;
@@ -106,6 +109,10 @@ final class MappingLogReader {
         }
         if (log.token() != token) {
             return "another program has opened the image for writing, or it was replaced";
+        }
+        Set<Long> servers = storage.servers();
+        if (servers == null || !log.servers().containsAll(servers)) {
+            return "the server of an export has restarted, or does not respond";
         }
         Path image = site.image();
         if (image == null || !site.hasTimes() || FileVersion.changedMillis(image) <= log.latestMillis()) {

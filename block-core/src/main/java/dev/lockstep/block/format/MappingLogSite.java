@@ -49,7 +49,7 @@ record MappingLogSite(
     /// @param token that of the image, which distinguishes images that have no path
     static MappingLogSite of(Gate file, int token) throws IOException {
         Node node = belowFilters(file);
-        if (node == null || !FILE_DRIVERS.contains(node.driver()) || !Files.exists(Path.of(node.filename()))) {
+        if (node == null || !isFile(node) || !Files.exists(Path.of(node.filename()))) {
             return new MappingLogSite(null, 0, "", "lockstep-%08x.maplog".formatted(token), null);
         }
         Path image = Path.of(node.filename()).toRealPath();
@@ -76,21 +76,12 @@ record MappingLogSite(
         return isWhole && !isFormat ? belowFilters(child) : node;
     }
 
-    /// Whether the storage behind a gate keeps completed writes for as long as this host runs. A server may lose them
-    /// in a power cut of its own, and a replay would then map clusters without data.
-    static boolean keepsWrites(Gate file) throws IOException {
-        Node node = Node.behind(file);
-        if (node == null) {
-            return false;
-        }
-        for (Gate child : node.children().values()) {
-            if (!keepsWrites(child)) {
-                return false;
-            }
-        }
-        return !node.children().isEmpty()
-                || (FILE_DRIVERS.contains(node.driver())
-                        && !mountOf(Path.of(node.filename())).type().startsWith("fuse"));
+    static boolean isFile(Node node) {
+        return FILE_DRIVERS.contains(node.driver());
+    }
+
+    static boolean isOnFuse(Path file) throws IOException {
+        return mountOf(file).type().startsWith("fuse");
     }
 
     /// Finds a mount by name alone, because the child of a quorum may hang.
@@ -154,11 +145,15 @@ record MappingLogSite(
     /// Returns a number that changes with the image, and whenever the kernel may have lost its cached writes.
     long origin() throws IOException {
         String boot = Files.readString(Path.of("/proc/sys/kernel/random/boot_id"));
-        byte[] text = String.join(" ", boot, identity, attachment()).getBytes(StandardCharsets.UTF_8);
+        return hash(String.join(" ", boot, identity, attachment()));
+    }
+
+    static long hash(String text) {
+        byte[] bytes = text.getBytes(StandardCharsets.UTF_8);
         CRC32 high = new CRC32();
         CRC32C low = new CRC32C();
-        high.update(text);
-        low.update(text);
+        high.update(bytes);
+        low.update(bytes);
         return (high.getValue() << Integer.SIZE) | low.getValue();
     }
 

@@ -88,16 +88,30 @@ class KilledServerIT {
     }
 
     @Slow
-    @Test
-    void an_image_on_another_server_needs_no_log() throws Exception {
-        Tool.succeed("img", "create", "-f", "qcow2", "-o", "cluster_size=4k", image(), Integer.toString(SIZE));
-        try (FileChannel file = FileChannel.open(Path.of(image()), StandardOpenOption.WRITE)) {
-            file.write(ByteBuffer.allocate(1), 2L * SIZE - 1);
-        }
-        try (Lockstep storage = serve("-f", "raw", image());
+    @ParameterizedTest
+    @ValueSource(booleans = {true, false})
+    void an_image_on_another_server_has_a_log_if_the_export_identifies_itself(boolean isWhole) throws Exception {
+        createWithFixedLength();
+        // A part of a file has no identity.
+        String export = "driver=raw,file.filename=" + image() + (isWhole ? "" : ",size=" + (2 * SIZE - 4096));
+        try (Lockstep storage = serve("--image-opts", export);
                 Lockstep server = serve("-f", "qcow2", storage.uri())) {
             killAfterUnflushedWrites(server);
+            assertEquals(isWhole, logToken() != 0);
             assertHoldsHistory("qcow2", storage.uri());
+            Tool.succeed("io", "-f", "qcow2", "-c", "flush", storage.uri());
+        }
+    }
+
+    @Slow
+    @Test
+    void a_log_is_not_replayed_after_the_export_has_restarted() throws Exception {
+        createWithFixedLength();
+        try (Lockstep storage = serve("-f", "raw", image())) {
+            writeAndKill("qcow2", storage.uri());
+        }
+        try (Lockstep storage = serve("-f", "raw", image())) {
+            Tool.succeed("io", "-f", "qcow2", "-c", "read -P 0 1M 64k", storage.uri());
         }
     }
 
@@ -169,9 +183,25 @@ class KilledServerIT {
         return "base.raw";
     }
 
+    private void createWithFixedLength() throws IOException {
+        Tool.succeed("img", "create", "-f", "qcow2", "-o", "cluster_size=4k", image(), Integer.toString(SIZE));
+        try (FileChannel file = FileChannel.open(Path.of(image()), StandardOpenOption.WRITE)) {
+            file.write(ByteBuffer.allocate(1), 2L * SIZE - 1);
+        }
+    }
+
+    /// Returns bits 16 to 47 of the autoclear features in the qcow2 header.
+    private int logToken() throws IOException {
+        return ByteBuffer.wrap(Files.readAllBytes(Path.of(image()))).getInt(90);
+    }
+
     private void createAndKill(String format) {
         Tool.succeed("img", "create", "-f", format, image(), Integer.toString(SIZE));
-        Lockstep.run("io", "-t", "writeback", "-f", format, "-c", "write -P 7 1M 64k", "-c", "sigraise 9", image());
+        writeAndKill(format, image());
+    }
+
+    private static void writeAndKill(String format, String name) {
+        Lockstep.run("io", "-t", "writeback", "-f", format, "-c", "write -P 7 1M 64k", "-c", "sigraise 9", name);
     }
 
     private Lockstep serve(String... image) {
