@@ -67,6 +67,17 @@ public final class BaseRule {
         return !objectors(image, List.of()).isEmpty();
     }
 
+    /// Returns whether an image is protected, and warns if so. A command that may never write opens it read-only.
+    public static boolean warnIfProtected(Options image) {
+        try {
+            check(image, List.of());
+            return false;
+        } catch (BlockException e) {
+            System.err.println("warning: the disk is read-only: " + e.getMessage());
+            return true;
+        }
+    }
+
     private static List<Dependent> objectors(Options written, Collection<String> spared) {
         if (QemuLink.isUsed()) {
             return List.of();

@@ -4,6 +4,8 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.open.Inherited;
+import dev.lockstep.block.open.Options;
+import dev.lockstep.image.BaseRule;
 import dev.lockstep.image.NewFile;
 import dev.lockstep.image.NewImage;
 import dev.lockstep.image.UserObjects;
@@ -53,6 +55,7 @@ class CommitFormatsTest extends DaemonFixture {
     void a_completed_commit_invalidates_the_other_children_of_a_vmdk(boolean active) throws Exception {
         createVmdkChain("qcow2");
         createImage("other", "vmdk", "backing_file=base");
+        releaseBase();
         assertEquals("", runJob("block-commit", "'device': 'e'" + (active ? "" : ", 'top': '@middle'"), active));
         serve(active ? "base" : "top", active ? "vmdk" : "qcow2");
         assertEquals(7, read("e", 0));
@@ -100,6 +103,7 @@ class CommitFormatsTest extends DaemonFixture {
         daemon.unexport("e");
         run("blockdev-del", "{'node-name': 'top'}");
 
+        releaseBase();
         export("b", "base");
         write("b", 0, 8);
 
@@ -109,6 +113,12 @@ class CommitFormatsTest extends DaemonFixture {
                 "has been modified",
                 "blockdev-add",
                 "{'driver': 'vmdk', 'node-name': 'o', 'file': {'driver': 'file', 'filename': '@top'}}");
+    }
+
+    /// Permits the writes that corrupt the base's overlays, as `img release` does.
+    private void releaseBase() throws Exception {
+        List<String> _ = BaseRule.release(
+                Options.EMPTY.with("filename", directory.resolve("base").toString()), null);
     }
 
     private void createVmdkChain(String top) throws Exception {

@@ -102,8 +102,9 @@ record DiskOptions(
 
     Inherited inherited() {
         boolean direct = cache == CacheMode.NONE || cache == CacheMode.DIRECTSYNC;
+        boolean writesOnlyOverlay = has(Flag.SNAPSHOT) && !has(Flag.COPY_ON_READ);
         return new Inherited(
-                readOnly(),
+                readOnly() || writesOnlyOverlay,
                 direct,
                 cache == CacheMode.UNSAFE,
                 has(Flag.FORCE_SHARE),

@@ -11,6 +11,7 @@ import dev.lockstep.block.overlay.BufferStore;
 import dev.lockstep.cli.img.ImageFacts;
 import dev.lockstep.cli.img.NewLength;
 import dev.lockstep.cli.io.DiskOptions.Flag;
+import dev.lockstep.image.BaseRule;
 import dev.lockstep.image.Drivers;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.OpenImage;
@@ -51,9 +52,13 @@ final class OpenDisk implements Disk {
         }
         OpenImage image;
         try {
-            NamedImage.check(spec(name, driverOptions, options), options.readOnly() ? Use.READ : Use.WRITE);
-            image = OpenImage.open(
-                    spec(name, driverOptions, options), options.inherited(), Drivers.all(options.objects()));
+            ImageSpec spec = spec(name, driverOptions, options);
+            boolean writes = !options.inherited().readOnly();
+            NamedImage.check(spec, writes ? Use.EDIT : Use.READ);
+            if (writes && BaseRule.warnIfProtected(spec.tree())) {
+                return open(name, driverOptions, options.with(Flag.READ_ONLY, true));
+            }
+            image = OpenImage.open(spec, options.inherited(), Drivers.all(options.objects()));
         } catch (IllegalArgumentException e) {
             throw new BlockException(Kind.INVALID, String.valueOf(e.getMessage()), e);
         }

@@ -226,6 +226,7 @@ final class NbdImage {
         StartNodes.Origin origin = start.origin("");
         Options tree = Objects.requireNonNull(start.options("", disk));
         hasWindow &= tree.equals(disk);
+        readOnly |= !defaults().readOnly() && BaseRule.warnIfProtected(tree);
         OpenImage image;
         try {
             image = OpenImage.open(monitor.graph(objects), hasWindow ? named : tree, defaults(), Drivers.all(objects));
@@ -236,9 +237,6 @@ final class NbdImage {
         monitor.setOrigin(snapshot ? null : origin);
         boolean done = false;
         try {
-            if (!defaults().readOnly()) {
-                BaseRule.check(image.graph(), image.image(), tree);
-            }
             if (snapshot) {
                 image.snapshot(temporaryStore());
             }

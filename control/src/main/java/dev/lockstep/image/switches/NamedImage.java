@@ -32,8 +32,11 @@ public final class NamedImage {
     public enum Use {
         /// Reads it. That fails if a disk has moved from this very file, and warns if it is otherwise outdated.
         READ,
-        /// Changes it. That fails if a disk has left it and it is unchanged since, or if it has a [ReplicaState].
+        /// Changes it. That fails if a disk has left it and it is unchanged since, or if it has a [ReplicaState]
+        /// or overlays.
         WRITE,
+        /// May change it as [#WRITE] does. The caller opens it read-only if it has overlays.
+        EDIT,
         /// Changes it as [#WRITE] does, but for clients, which may be the quorum whose child it is.
         SERVE,
         /// Changes it as [#WRITE] does, but as the node of a pair, which owns its state.
@@ -139,7 +142,7 @@ public final class NamedImage {
             String given = ImagePlace.locate(tree);
             if (use == Use.SERVE) {
                 ReplicaState.requireOutsidePair(tree);
-            } else if (use == Use.WRITE) {
+            } else if (use == Use.WRITE || use == Use.EDIT) {
                 ReplicaState.requireNone(tree);
             }
             boolean writes = use != Use.READ && use != Use.OVERWRITE;

@@ -139,6 +139,18 @@ class DiskRestartIT {
     }
 
     @Test
+    void a_base_with_an_overlay_is_served_read_only() {
+        succeed("img create -f qcow2 -b @old -F raw @clone");
+        try (Lockstep server = serve("-f raw @old")) {
+            Tool.succeed("io", "-r", "-f", "raw", "-c", "read 0 4k", server.uri());
+            assertEquals(
+                    1,
+                    Tool.run("io", "-f", "raw", "-c", "write 0 4k", server.uri())
+                            .exit());
+        }
+    }
+
+    @Test
     void a_snapshot_does_not_permit_writes_to_the_public_file_that_an_image_names() throws Exception {
         Files.createDirectory(directory.resolve("downloads"));
         for (Path path : List.of(directory, directory.resolve("old"))) {

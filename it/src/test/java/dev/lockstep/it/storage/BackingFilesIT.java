@@ -135,6 +135,8 @@ class BackingFilesIT {
                 "copy @blank.raw @bases/base.raw")) {
             fails("guests/renamed", command);
         }
+        succeed("io -f raw -c read_-P_1_0_64k @bases/base.raw");
+        succeed("io -s -f raw -c write_0_512 @bases/base.raw");
         succeed("io -r -c read_-P_1_0_64k @guests/renamed");
 
         succeed("img rebase -b  @guests/renamed");
