@@ -146,6 +146,8 @@ public final class MappingLog {
             if (!changes.isEmpty()) {
                 if (!format.replay(changes)) {
                     reader.rejectChanges();
+                } else if (readOnly) {
+                    node.markLoggedWrites();
                 }
                 FileCalls.run(reader::finish);
             }

@@ -28,6 +28,7 @@ public final class Node {
     private volatile boolean isFilledThinly;
     private volatile boolean isSuperseded;
     private volatile boolean losesWrites;
+    private volatile boolean showsLoggedWrites;
     private volatile UnaryOperator<Gate> userFilter = UnaryOperator.identity();
     private final Map<String, Reference> references = new ConcurrentHashMap<>();
 
@@ -123,6 +124,20 @@ public final class Node {
     /// @hidden
     public boolean losesWrites() {
         return losesWrites;
+    }
+
+    /// Records that the read-only image in this node shows writes that only the mapping log of a killed process has.
+    ///
+    /// @hidden
+    public void markLoggedWrites() {
+        showsLoggedWrites = true;
+    }
+
+    /// Whether [#markLoggedWrites] has been called.
+    ///
+    /// @hidden
+    public boolean showsLoggedWrites() {
+        return showsLoggedWrites;
     }
 
     /// The child that the image named for a role when it was opened, or null. Options or a graph

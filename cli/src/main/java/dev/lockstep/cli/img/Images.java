@@ -42,6 +42,21 @@ final class Images {
         }
     }
 
+    /// Opens the future backing image of an overlay read-only. It first stores the writes of a killed process in that
+    /// image, because they would vanish from under the overlay at a reboot.
+    static OpenImage openAsBacking(ImageSpec spec, String cache, boolean forceShare) throws IOException {
+        OpenImage opened = openToRead(spec, cache, forceShare);
+        boolean awaitsReplay = opened.image().children().values().stream()
+                .map(opened.graph()::target)
+                .anyMatch(file -> file != null && file.showsLoggedWrites());
+        if (!awaitsReplay) {
+            return opened;
+        }
+        opened.close();
+        openAlone(spec, cache).close();
+        return openToRead(spec, cache, forceShare);
+    }
+
     /// Opens an image read-only.
     ///
     /// @param forceShare whether other processes may be writing to it

@@ -74,7 +74,7 @@ record NewBacking(
             throw options.invalid("SIZE is missing; with -u it cannot be taken from the backing file");
         }
         // A running guest may have the image open, as when an external snapshot is taken.
-        try (OpenImage opened = Images.openToRead(spec(backing, format), "writeback", true)) {
+        try (OpenImage opened = Images.openAsBacking(spec(backing, format), "writeback", true)) {
             if (format == null) {
                 throw options.invalid("the backing file's format is missing; pass -F %s if that is the format of %s"
                         .formatted(Images.format(opened.image()), backing));

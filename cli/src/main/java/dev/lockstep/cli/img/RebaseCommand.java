@@ -175,7 +175,7 @@ final class RebaseCommand implements Callable<Integer> {
         }
         ImageSpec below =
                 new ImageSpec(ImageName.relativeTo(top.filename(), name), backingFormat, false, image.objects());
-        try (OpenImage opened = Images.openToRead(below, sourceCache, forceShare)) {
+        try (OpenImage opened = Images.openAsBacking(below, sourceCache, forceShare)) {
             if (new NeededFiles().add(opened.graph(), opened.image()).userOf(top.filename()) != null) {
                 throw refused("the image would be in its own backing chain");
             }

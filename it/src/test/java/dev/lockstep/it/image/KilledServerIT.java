@@ -146,6 +146,17 @@ class KilledServerIT {
 
     @Slow
     @Test
+    void a_new_overlay_does_not_depend_on_the_log_of_its_backing_image() throws Exception {
+        createAndKill("qcow2");
+        String top = directory.resolve("top").toString();
+
+        Tool.succeed("img", "create", "-f", "qcow2", "-b", image(), "-F", "qcow2", top);
+        assertEquals(List.of(), logs());
+        Tool.succeed("io", "-f", "qcow2", "-c", "read -P 7 1M 64k", top);
+    }
+
+    @Slow
+    @Test
     void a_log_of_another_boot_is_deleted() throws Exception {
         createAndKill("qcow2");
         try (FileChannel log = FileChannel.open(logs().getFirst(), StandardOpenOption.WRITE)) {
