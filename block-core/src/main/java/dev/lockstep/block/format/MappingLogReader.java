@@ -73,9 +73,9 @@ final class MappingLogReader {
             if (!readOnly) {
                 throw new BlockException(
                         Kind.IO,
-                        ("cannot open %s: its last unflushed writes are in %s, which cannot be replayed: %s. Open the"
-                                        + " image once with the user and the release that wrote it, or delete that"
-                                        + " file to lose those writes")
+                        ("cannot open %s: its last unflushed writes are in %s, which cannot be replayed: %s. Give that"
+                                        + " file the image's owner and mode, and use the release that wrote it, or"
+                                        + " delete it to lose those writes")
                                 .formatted(description, path, e.getMessage()),
                         e);
             }
