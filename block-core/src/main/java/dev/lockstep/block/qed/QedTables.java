@@ -261,6 +261,7 @@ final class QedTables implements BlockMap {
 
     /// Durably records a new backing file. No request may be in flight.
     void changeBacking(@Nullable String name, boolean raw) throws BlockException {
+        Header old = header;
         Header changed = header.withBacking(name, raw);
         byte[] bytes = changed.nameBytes();
         if (bytes.length > Header.NAME_BYTES_MAX) {
@@ -276,6 +277,10 @@ final class QedTables implements BlockMap {
             file.sync();
         }
         put(changed);
+        // The old name may contain a password. At any other offset it could overlap the new name.
+        if (old.nameOffset() == Header.BYTES || old.nameOffset() == OTHER_NAME_OFFSET) {
+            file.write(old.nameOffset(), ByteBuffer.allocate(old.nameBytes().length));
+        }
     }
 
     /// Deallocates all clusters. No request may be in flight. A crash leaves the old contents or none.

@@ -28,6 +28,7 @@ import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.nio.charset.StandardCharsets;
 import java.util.Arrays;
 import java.util.Random;
 import org.junit.jupiter.api.Test;
@@ -168,6 +169,8 @@ class QedDeviceTest {
             assertEquals(each, QedDevice.header(file).backingFile());
             assertFalse(QedDevice.header(file).has(Header.BACKING_RAW));
         }
+        String stored = new String(DiskModel.read(file.device(), 0, 4096), StandardCharsets.ISO_8859_1);
+        assertFalse(stored.contains("xx") || stored.contains("yy"), "an old name remains");
         QedDevice device = open();
         assertThrows(BlockException.class, () -> device.changeBacking(name + "x", "raw"));
         device.changeBacking("raw", "raw");
