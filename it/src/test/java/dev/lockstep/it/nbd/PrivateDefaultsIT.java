@@ -3,6 +3,7 @@ package dev.lockstep.it.nbd;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import dev.lockstep.block.NeedsRoot;
+import dev.lockstep.it.Certificates;
 import dev.lockstep.it.Lockstep;
 import dev.lockstep.it.Namespace;
 import dev.lockstep.it.Peer;
@@ -54,6 +55,31 @@ class PrivateDefaultsIT {
                     serve -t --allow-from $own/24
                     %s nbd://$own
                     """.formatted(remote, remote));
+        }
+    }
+
+    @Test
+    void tls_opens_a_server_only_if_it_verifies_the_clients() {
+        Certificates.create(directory, "ca");
+        Certificates.create(directory, "server", "-addext", "basicConstraints=CA:false");
+        try (Namespace host = new Namespace()) {
+            run(host, """
+                    tls=tls-creds-x509,id=tls,dir=.,endpoint=server
+                    daemon() {
+                        $lockstep daemon --daemonize --pidfile pid --object $1 \\
+                            --chardev socket,id=c,host=0.0.0.0,port=4444,server=on,wait=off,tls-creds=tls \\
+                            --monitor chardev=c 2>log
+                    }
+                    fails daemon $tls,verify-peer=off
+                    grep -e --insecure log
+                    serve --object $tls,verify-peer=off --tls-creds tls
+                    uri='nbds://127.0.0.1/?tls-verify-peer=false'
+                    fails stranger nbdinfo --size $uri
+                    grep -e --allow-from log
+                    nbdinfo --size $uri
+                    while test -e pid; do sleep 0.05; done
+                    daemon $tls
+                    """);
         }
     }
 
