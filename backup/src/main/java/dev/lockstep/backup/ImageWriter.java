@@ -3,6 +3,7 @@ package dev.lockstep.backup;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Closer;
+import dev.lockstep.block.Extent;
 import dev.lockstep.block.Units;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.Zeroes;
@@ -23,6 +24,7 @@ import java.nio.ByteBuffer;
 import java.util.Arrays;
 import java.util.BitSet;
 import java.util.HashMap;
+import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.atomic.AtomicReference;
@@ -94,6 +96,12 @@ final class ImageWriter implements BlockDevice {
     @Override
     public void read(long offset, ByteBuffer target) {
         Zeroes.put(target);
+    }
+
+    /// Reports one hole, so that the server does not read the whole disk to check that its job's target is blank.
+    @Override
+    public List<Extent> extents(long offset, long length) {
+        return List.of(Extent.of(offset, length, Extent.Kind.HOLE));
     }
 
     @Override
