@@ -64,7 +64,6 @@ final class StartCaches {
             "copy copy copied",
             "copy copy " + DISK,
             "copy -p " + DISK + " null:",
-            "copy " + DISK + " " + DISK,
             "img convert -f raw -O qcow2 " + DISK + " fetched",
             "img convert --force -f qcow2 -O raw fetched copied",
             "img info " + DISK,
@@ -375,6 +374,9 @@ final class StartCaches {
         Path made = unfinished.resolve(name);
         if (!await(rehearsal)) {
             Files.deleteIfExists(made);
+        } else if (rehearsal.exitValue() == 1) {
+            System.out.println(name + ": a command of the training has failed, see " + name + ".log");
+            complete = false;
         }
         if (Files.exists(made)) {
             Files.move(made, target.resolve(name + ".aot"), StandardCopyOption.ATOMIC_MOVE);
