@@ -153,7 +153,11 @@ class CopyTargetsTest {
     void an_encrypted_disk_is_stored_as_plain_text_only_on_request() throws IOException {
         String luks = "driver=luks,key-secret=s,file.filename=@luks";
         runner.expect(0, "", "img create -f luks %s -o key-secret=s,iter-time=1 @luks 128k".formatted(SECRET));
-        runner.expect(0, "", "img convert %s -n -f raw @source --target-image-opts %s".formatted(SECRET, luks));
+        String fill = "img convert %s -n -f raw @%%s --target-image-opts %s".formatted(SECRET, luks);
+        runner.expect(0, "", fill.formatted("source"));
+        runner.expect(0, "", fill.formatted("source"));
+        Files.write(directory.resolve("other"), old);
+        runner.expect(1, "contains data", fill.formatted("other"));
 
         String convert = "img convert %s --image-opts %s".formatted(SECRET, luks);
         String dd = "img dd %s --image-opts if=%s of=@target".formatted(SECRET, luks);

@@ -31,6 +31,7 @@ import org.jspecify.annotations.Nullable;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.function.Executable;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.api.parallel.Isolated;
@@ -220,8 +221,8 @@ class DiskCommandsTest {
         run("img create -f raw @far 32M");
         withExport("", () -> {
             startSlowMove(FAR + ",format=" + format);
-            run("io -f %s -c write\t-P\t1\t15M\t4k %s".formatted(format, FAR));
             cancel();
+            run("io -f %s -c write\t-P\t1\t15M\t4k %s".formatted(format, FAR));
             write();
             succeed("move -O %s %s".formatted(format, FAR));
             assertData("-f %s @far".formatted(format));
@@ -253,7 +254,8 @@ class DiskCommandsTest {
         withExport("", () -> {
             startSlowMove(FAR);
             cancel();
-            run("io -f raw -c write\t-P\t1\t1k\t1k " + FAR);
+            Files.writeString(directory.resolve("other"), "precious");
+            run("copy --force @other " + FAR);
             disk(1, "contains data", "move " + FAR);
             disk(1, "contains data", "snapshot " + FAR);
             succeed("snapshot --force " + FAR);
@@ -369,6 +371,14 @@ class DiskCommandsTest {
         }
         succeed("move --decrypt @plain");
         assertData("@plain");
+    }
+
+    @Test
+    @Timeout(60)
+    void a_full_backup_does_not_read_its_empty_target() throws Exception {
+        run("img create -f qcow2 @a 1T");
+        serve("driver=qcow2,file.filename=@a");
+        run("backup run --monitor unix:@qmp --repo @repository");
     }
 
     @Test

@@ -8,6 +8,7 @@ import dev.lockstep.block.Slow;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.nio.file.StandardOpenOption;
 import java.nio.file.attribute.PosixFilePermissions;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
@@ -35,6 +36,11 @@ class JobTargetsTest extends DaemonFixture {
         assertTrue(create("'driver': 'file', 'filename': '@other', 'size': 0").contains(HAS_DATA));
         assertTrue(create("'driver': 'qcow2', 'file': {'driver': 'file', 'filename': '@other'}, 'size': 512")
                 .contains(HAS_DATA));
+        add("used", "file", "'filename': '@other'");
+        addFile("tables", 0);
+        assertTrue(create("'driver': 'qcow2', 'file': 'tables', 'data-file': 'used', 'size': 512")
+                .contains(HAS_DATA));
+        run("blockdev-del", "{'node-name': 'used'}");
         assertEquals("precious", Files.readString(other));
         assertEquals("", runJob("drive-backup", FULL + "'target': '@other', 'force': true", false));
     }
@@ -51,6 +57,13 @@ class JobTargetsTest extends DaemonFixture {
         assertTrue(contains("copy", 'A'));
         assertEquals("", runJob("blockdev-backup", job, false));
         assertRejected(HAS_DATA, command, "{%s}".formatted(job));
+    }
+
+    @Test
+    void a_scratch_image_with_data_is_not_overwritten() throws Exception {
+        addFile("scratch", SIZE);
+        Files.writeString(directory.resolve("scratch"), "precious", StandardOpenOption.WRITE);
+        assertRejected(HAS_DATA, "blockdev-backup", "{'device': 'guest', 'sync': 'none', 'target': 'scratch'}");
     }
 
     @Test

@@ -74,7 +74,8 @@ record Destination(
             }
             long end = source == null ? target.length() : source.length();
             if (!(place instanceof CopyPlace.Nowhere)) {
-                OverwrittenData.requireNone(overwrite.check(interruption), from.gate(), target.gate(), name(), 0, end);
+                new OverwrittenData(target.gate(), from.gate())
+                        .requireNone(overwrite.check(interruption), name(), 0, end);
             }
             NamedImage.check(text, Use.OVERWRITE);
             try {

@@ -66,7 +66,7 @@ public record NewTarget(NewImage image, ImageSpec spec, String cache, boolean ha
             if (BlankCheck.isBlank(content, /* needsProof= */ false)) {
                 return false;
             }
-            OverwrittenData.requireNone(check, source, content, spec.text(), 0, content.size());
+            new OverwrittenData(content, source).requireNone(check, spec.text(), 0, content.size());
             return true;
         } catch (BlockException _) {
             // The creation of the image reports why the file cannot be overwritten.

@@ -6,7 +6,6 @@ import dev.lockstep.block.Extent;
 import dev.lockstep.block.graph.EncryptionRule;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Node;
-import dev.lockstep.block.luks.LuksDevice;
 import dev.lockstep.block.open.BlankCheck;
 import dev.lockstep.block.open.Option.Text;
 import dev.lockstep.cli.img.Target.Filling;
@@ -18,7 +17,6 @@ import dev.lockstep.image.switches.NamedImage;
 import dev.lockstep.image.switches.NamedImage.Use;
 import java.io.IOException;
 import java.util.List;
-import java.util.Objects;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Option;
@@ -170,19 +168,14 @@ final class TargetArguments {
 
     private static void requireNoLoss(BlankCheck check, String name, Source source, Target target) throws IOException {
         Gate disk = source.disk();
-        Node image = target.image().image();
-        if (image.bare() instanceof LuksDevice) {
-            // The unwritten sectors of a LUKS volume read as random data, but are zeroes in its file.
-            Gate file = Objects.requireNonNull(image.children().get("file"));
-            long payload = file.size() - target.gate().size();
-            check.requireZeroes(file, name, payload, payload + disk.size());
-        } else if (!source.topOnly()) {
-            OverwrittenData.requireNone(check, disk, target.gate(), name, 0, disk.size());
+        OverwrittenData overwritten = new OverwrittenData(target.image().image(), target.gate(), disk);
+        if (!source.topOnly()) {
+            overwritten.requireNone(check, name, 0, disk.size());
         } else {
             for (long at = 0; at < disk.size(); ) {
                 for (Extent extent : disk.extents(at, disk.size() - at)) {
                     if (extent.depth() == 1) {
-                        OverwrittenData.requireNone(check, disk, target.gate(), name, at, extent.end());
+                        overwritten.requireNone(check, name, at, extent.end());
                     }
                     at = extent.end();
                 }

@@ -355,8 +355,10 @@ public final class BlockdevCreate {
                 }
             }
             NewImage image = NewImage.of(JobCommands.name(asked.driver()), all, new Unchecked(name, objects));
-            new TargetRules(names, nodes, objects).requireBlank(target(file), check);
-            nodes.requireChangeable(target(file));
+            for (Gate written : data == null ? List.of(file) : List.of(file, data)) {
+                new TargetRules(names, nodes, objects).requireBlank(target(written), check);
+                nodes.requireChangeable(target(written));
+            }
             image.write(new NodeFiles(file, name, data));
             OverlayRecords.created(image, name, graph, file);
             file.flush();

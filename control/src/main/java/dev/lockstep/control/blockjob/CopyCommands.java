@@ -304,7 +304,7 @@ public final class CopyCommands {
                 && !ReplicatedDisk.above(names.graph(), source).isEmpty()
                 && !ReplicatedDisk.hasOwnData(new Gate(target.node().device()));
         JobGuard guard = guard(names, source, target.node());
-        TargetCheck check = new TargetCheck(rules, source, target, mirror.consent(), sync, false);
+        TargetCheck check = new TargetCheck(rules, source, target, mirror.consent(), sync, sync == Sync.NONE);
         boolean isChecked = isChecked(check, target.node());
         nodes.switches().expectMirror(source, target.node());
         MirrorOptions how = new MirrorOptions(

@@ -11,9 +11,9 @@ import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.job.LiveJob;
 import dev.lockstep.block.open.BlankCheck;
-import dev.lockstep.control.node.CopyClaim;
 import dev.lockstep.control.node.TargetConsent;
 import dev.lockstep.control.node.TargetRules;
+import dev.lockstep.image.switches.CopyClaim;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.concurrent.atomic.AtomicBoolean;
@@ -45,20 +45,20 @@ final class TargetCheck {
         private static final long serialVersionUID = 1;
     }
 
-    /// @param byBitmap whether the job copies only dirty ranges
+    /// @param isPartial whether the job is meant to add to the data of an existing target
     TargetCheck(
             TargetRules rules,
             Node source,
             TargetImages.Target target,
             TargetConsent consent,
             Sync sync,
-            boolean byBitmap) {
+            boolean isPartial) {
         this.rules = rules;
         this.source = source;
         this.target = target;
         this.consent = consent;
         this.sync = sync;
-        isPartial = byBitmap || sync == Sync.NONE;
+        this.isPartial = isPartial;
         claim = new CopyClaim(rules.locate(source), rules.locate(target.node()));
     }
 
@@ -125,7 +125,6 @@ final class TargetCheck {
         rules.nodes().switches().requireOutsidePair(rules.nodes().nodeNames().asChild(target.node()));
         requireNoOtherOverlay(observer);
         BlankCheck check = TargetConsent.check(consent.force(), observer);
-        // A partial copy is meant to add to the data of an existing target.
         if (check.isForced() || (isPartial && !target.isNew())) {
             return;
         }

@@ -4,6 +4,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.SideFiles;
+import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.open.BlankCheck;
 import dev.lockstep.block.open.FormatGuess;
@@ -14,7 +15,6 @@ import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.block.qcow2.Qcow2Device;
 import dev.lockstep.control.lookup.NodeNames;
-import dev.lockstep.control.node.CopyClaim;
 import dev.lockstep.control.node.TargetRules;
 import dev.lockstep.control.quorum.ChildFormatter;
 import dev.lockstep.control.quorum.ChildOptions;
@@ -22,8 +22,10 @@ import dev.lockstep.image.NeededFiles;
 import dev.lockstep.image.NewFile;
 import dev.lockstep.image.NewOverlayImage.Below;
 import dev.lockstep.image.NewRaw;
+import dev.lockstep.image.OpenImage;
 import dev.lockstep.image.QcowFacts;
 import dev.lockstep.image.QuorumTree;
+import dev.lockstep.image.switches.CopyClaim;
 import dev.lockstep.image.switches.ImagePlace;
 import java.io.Closeable;
 import java.io.File;
@@ -45,7 +47,7 @@ import org.jspecify.annotations.Nullable;
 /// The image that a move or a snapshot creates.
 ///
 /// A new file is named `NAME.ID.partial` until it is complete. It keeps that name as a hard link until the disk has
-/// switched, which proves after a crash that `NAME` may be replaced. Existing storage has a [TargetClaim] instead.
+/// switched, which proves after a crash that `NAME` may be replaced. Existing storage has a [CopyClaim] instead.
 final class NewTarget implements Closeable {
     private static final AtomicLong COUNT = new AtomicLong();
 
@@ -57,7 +59,7 @@ final class NewTarget implements Closeable {
     private final String name;
     private final Path path;
     private final Path partial;
-    private final TargetClaim claim;
+    private final CopyClaim claim;
     private final String node = "disk-image-" + COUNT.incrementAndGet();
     private boolean isNewFile;
     private boolean isRenamed;
@@ -73,8 +75,7 @@ final class NewTarget implements Closeable {
         }
         name = request.image();
         storage = ChildOptions.storage(QuorumTree.child(name));
-        claim = new TargetClaim(
-                server, storage, name, new CopyClaim(server.name(chain.getFirst()), ImagePlace.locate(storage)));
+        claim = new CopyClaim(server.name(chain.getFirst()), ImagePlace.locate(storage));
         path = Path.of(name).toAbsolutePath();
         partial = Path.of(
                 "%s.%08x.partial".formatted(path, server.name(chain.getFirst()).hashCode()));
@@ -162,12 +163,12 @@ final class NewTarget implements Closeable {
         if (!ImageName.hasProtocol(name) && (!Files.exists(path, LinkOption.NOFOLLOW_LINKS) || isLinked())) {
             createFile();
         } else {
-            long size = claim.check(new BlankCheck(request.force(), "--force", operation));
+            long size = checkStorage();
             space = NewFile.of(name, Inherited.NOTHING).isResizable() ? space : size;
         }
         empty(ChildOptions.driver(image).equals("raw") ? bytes : 0);
         if (!isNewFile) {
-            claim.stored().take();
+            claim.take();
             isClaimed = true;
         }
         Options settings = backing == null
@@ -192,6 +193,16 @@ final class NewTarget implements Closeable {
             hide();
         }
         return opened;
+    }
+
+    /// Fails unless the existing storage may be overwritten, and returns its size in bytes. Changes nothing.
+    private long checkStorage() throws IOException {
+        server.names().exports().requireForeign(storage);
+        try (OpenImage opened = OpenImage.open(storage, Inherited.NOTHING, server.drivers())) {
+            Gate target = opened.connect(false);
+            new BlankCheck(request.force() || claim.exists(), "--force", operation).requireBlank(target, name);
+            return target.size();
+        }
     }
 
     /// Reports storage that fills up before the disk does. The estimate allows for the tables and the headers.
@@ -236,7 +247,8 @@ final class NewTarget implements Closeable {
             if (Files.notExists(partial)) {
                 SideFiles.createImage(
                         partial,
-                        new NeededFiles().add(server.graph(), chain.getFirst()).sources());
+                        new NeededFiles().add(server.graph(), chain.getFirst()).sources(),
+                        /* mask= */ 0);
             }
         } catch (IOException e) {
             throw new IOException(
@@ -295,7 +307,7 @@ final class NewTarget implements Closeable {
             Files.deleteIfExists(partial);
         }
         if (isServed) {
-            claim.stored().release();
+            claim.release();
         } else if (isClaimed) {
             operation.note("%s is incomplete, and must not be used as the disk.".formatted(name));
         }
@@ -306,9 +318,7 @@ final class NewTarget implements Closeable {
             server.graph().remove(opened);
             if (isClaimed && Files.isRegularFile(path)) {
                 empty(0);
-                claim.stored().release();
-            } else if (isClaimed) {
-                claim.seal();
+                claim.release();
             }
         } else if (opened != null) {
             server.graph().leaveToUsers(opened);

@@ -1,7 +1,6 @@
 package dev.lockstep.control.node;
 
 import dev.lockstep.block.BlockException;
-import dev.lockstep.block.Extent;
 import dev.lockstep.block.QemuLink;
 import dev.lockstep.block.graph.EncryptionRule;
 import dev.lockstep.block.graph.Gate;
@@ -13,19 +12,21 @@ import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.block.qcow2.Qcow2Device;
 import dev.lockstep.block.qcow2.layout.Header;
-import dev.lockstep.block.raw.RawDevice;
 import dev.lockstep.control.lookup.Names;
 import dev.lockstep.image.Drivers;
 import dev.lockstep.image.NeededFiles;
 import dev.lockstep.image.NewOverlayImage;
 import dev.lockstep.image.NewOverlayImage.Below;
 import dev.lockstep.image.OpenImage;
+import dev.lockstep.image.OverwrittenData;
 import dev.lockstep.image.ReplicatedDisk;
 import dev.lockstep.image.UserObjects;
+import dev.lockstep.image.switches.CopyClaim;
 import dev.lockstep.image.switches.ImagePlace;
 import dev.lockstep.image.switches.NamedImage;
 import dev.lockstep.image.switches.SwitchRecord.Start;
 import dev.lockstep.image.switches.SwitchStore;
+import java.io.File;
 import java.io.IOException;
 import java.util.Optional;
 import java.util.stream.Stream;
@@ -92,11 +93,16 @@ public record TargetRules(Names names, NodeCommands nodes, UserObjects objects) 
         };
     }
 
-    /// Whether a disk has left the storage at a location, or has left an unfinished copy there.
+    /// Whether the storage at a location holds an unfinished copy of a disk, or the disk's former image.
     public boolean isOwn(Node disk, String location) throws IOException {
-        return !location.isEmpty()
-                && (new CopyClaim(locate(disk), location).exists(() -> "")
-                        || new NamedImage(SwitchStore.HOST, location, Start.NONE, true).leadsTo(locate(disk)));
+        return !location.isEmpty() && (new CopyClaim(locate(disk), location).exists() || isFormerFile(disk, location));
+    }
+
+    /// Whether a disk has left a file that is unchanged since. A device or an export does not show whether it is
+    /// reused.
+    private boolean isFormerFile(Node disk, String location) throws IOException {
+        NamedImage former = new NamedImage(SwitchStore.HOST, location, Start.NONE, true);
+        return former.leadsTo(locate(disk)) && former.isProtected() && new File(location).isFile();
     }
 
     /// Returns the location of a node's top image, as [ImagePlace#locate] does.
@@ -133,22 +139,10 @@ public record TargetRules(Names names, NodeCommands nodes, UserObjects objects) 
         Node image = image(target);
         String name = image.filename().isEmpty() ? "node '%s'".formatted(target) : image.filename();
         Gate disk = new Gate(target.device());
-        Gate file = image.children().get("file");
-        if (file != null && image.driver().equals("luks")) {
-            // The unwritten sectors of a LUKS volume decrypt to random data.
-            Gate sectors = new Gate(RawDevice.window(file, file.size() - disk.size(), disk.size()));
-            check.requireZeroes(BlankCheck.isBlank(sectors, false) ? sectors : disk, name, 0, disk.size());
-        } else if (ImageChain.below(names.graph(), image) == null) {
-            check.requireBlank(disk, name);
+        if (image.driver().equals("luks") || ImageChain.below(names.graph(), image) != null) {
+            new OverwrittenData(image, disk, null).requireNone(check, name, 0, disk.size());
         } else {
-            for (long at = 0; at < disk.size(); ) {
-                for (Extent extent : disk.extents(at, disk.size() - at)) {
-                    if (extent.depth() == 1 && extent.kind() == Extent.Kind.DATA) {
-                        check.requireZeroes(disk, name, extent.offset(), extent.end());
-                    }
-                    at = extent.end();
-                }
-            }
+            check.requireBlank(disk, name);
         }
     }
 }

@@ -149,6 +149,7 @@ public final class NamedImage {
             NamedImage image = new NamedImage(SwitchStore.HOST, given, Start.NONE, !writes);
             if (use == Use.OVERWRITE) {
                 QuorumMarks.deleteBeside(given);
+                CopyClaim.forget(given);
                 if (image.facts != null || given.startsWith(ImagePlace.QUORUM)) {
                     SwitchStore.HOST.overwrite(given);
                 }

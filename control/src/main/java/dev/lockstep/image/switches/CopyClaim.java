@@ -1,14 +1,10 @@
-package dev.lockstep.control.node;
+package dev.lockstep.image.switches;
 
 import dev.lockstep.block.AtomicFile;
-import dev.lockstep.block.FileCalls;
-import dev.lockstep.image.switches.ImagePlace;
-import dev.lockstep.image.switches.SwitchStore;
 import java.io.IOException;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
-import java.util.List;
 import java.util.UUID;
 
 /// The proof that storage holds an unfinished copy of a disk, which the next copy of that disk may overwrite. It is a
@@ -19,37 +15,34 @@ import java.util.UUID;
 /// @hidden
 public record CopyClaim(String disk, String storage) {
     /// Whether the disk has the claim.
-    ///
-    /// @param checksum returns the storage's present checksum, which must be that of a sealed claim
-    public boolean exists(FileCalls.Call<String, IOException> checksum) throws IOException {
-        Path file = file();
-        List<String> lines = Files.exists(file) ? Files.readAllLines(file) : List.of();
-        return lines.contains(identity(disk)) && (lines.size() == 1 || lines.contains(checksum.run()));
-    }
-
-    /// Adds a checksum of the abandoned copy, which another use of the storage changes.
-    public void seal(String checksum) throws IOException {
-        AtomicFile.replace(file(), Files.readString(file()) + checksum + "\n");
+    public boolean exists() throws IOException {
+        Path file = file(storage);
+        return Files.exists(file) && Files.readAllLines(file).contains(identity(disk));
     }
 
     /// Records durably that the storage receives a copy of the disk. Does nothing if either has no lasting name.
     public void take() throws IOException {
         if (!identity(disk).isEmpty() && !identity(storage).isEmpty()) {
             Files.createDirectories(SwitchStore.HOST.directory());
-            AtomicFile.replace(file(), identity(disk) + "\n");
+            AtomicFile.replace(file(storage), identity(disk) + "\n");
         }
     }
 
-    /// Ends any disk's claim, once the storage holds a complete copy or is empty.
+    /// Ends the claim, once the storage holds a complete copy or is empty.
     public void release() throws IOException {
-        Files.deleteIfExists(file());
+        Files.deleteIfExists(file(storage));
+    }
+
+    /// Ends any disk's claim on storage that receives another image. A state directory that is not writable is ignored.
+    static void forget(String storage) {
+        boolean _ = file(storage).toFile().delete();
     }
 
     private static String identity(String location) {
         return ImagePlace.of(location).identity();
     }
 
-    private Path file() {
+    private static Path file(String storage) {
         UUID name = UUID.nameUUIDFromBytes(identity(storage).getBytes(StandardCharsets.UTF_8));
         return SwitchStore.HOST.directory().resolve(name + ".moving");
     }
