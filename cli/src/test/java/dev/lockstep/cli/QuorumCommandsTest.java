@@ -218,7 +218,8 @@ class QuorumCommandsTest {
     void a_child_that_is_created_again_has_no_vote() throws IOException {
         expect(0, "", "img create --force @a 1M");
         Files.write(directory.resolve("zeroes"), new byte[SIZE]);
-        expect(0, "", "copy --force @zeroes @b");
+        expect(1, "one child of a quorum", "copy --force @zeroes @b");
+        expect(0, "", "img create --force @b 1M");
 
         expect(0, "All children agree", "quorum verify --repair quorum:1/3:@a:@b:@c");
         assertArrayEquals(data, read("a"));
