@@ -348,6 +348,8 @@ class HttpIT {
             serve() { lockstep nbd -f raw "$1" --identify-by-address --run "qemu-io -f raw $2 \\"\\$uri\\"" HTTP/raw; }
             serve --temporary-overlays '-c "write -P 5 0 4k" -c "read -P 5 0 4k"'
             serve --keep-overlays=clients '-c "read -P 0 0 4k" -c "write -P 7 0 4k"'
+            # Earlier releases have stored the template's URL with its login.
+            qemu-img rebase -u -F raw -b "$(echo HTTP/raw | sed 's|//|//user:secret@|')" clients/*.qcow2
             serve --keep-overlays=clients '-c "read -P 7 0 4k"'
             lockstep img convert --allow-url HTTP/ clients/*.qcow2 flat
             cmp -i 4096 flat www/raw
