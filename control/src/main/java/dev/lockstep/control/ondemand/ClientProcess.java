@@ -14,7 +14,8 @@ import org.jspecify.annotations.Nullable;
 /// Recognises an anonymous client on this host by its process.
 ///
 /// A relay's process identifies nobody: it may carry several clients, and a client's next connection may come from
-/// another process. A relay has a second socket, to its client, so a process with several counts only if it is QEMU.
+/// another process. A relay has a second socket, to its client, so a process with several counts only if it is a
+/// known client.
 final class ClientProcess {
     private ClientProcess() {}
 
@@ -26,19 +27,20 @@ final class ClientProcess {
         }
         Path directory = Path.of("/proc/" + process.pid());
         try {
-            return FileCalls.call(() -> isQemu(directory) || countSockets(directory) == 1) ? process : null;
+            return FileCalls.call(() -> isKnownClient(directory) || countSockets(directory) == 1) ? process : null;
         } catch (IOException | DirectoryIteratorException _) {
             // The process has ended, or belongs to another user.
             return null;
         }
     }
 
-    /// Reads the command line, because `-name process=` replaces the process's name.
-    private static boolean isQemu(Path process) throws IOException {
+    /// QEMU reconnects, and fio never disconnects cleanly. Reads the command line, because QEMU's `-name process=`
+    /// replaces the process's name.
+    private static boolean isKnownClient(Path process) throws IOException {
         String commandLine = new String(Files.readAllBytes(process.resolve("cmdline")), UTF_8);
         String program = commandLine.split("\0", 2)[0];
         String name = program.substring(program.lastIndexOf('/') + 1);
-        return name.startsWith("qemu") || name.equals("kvm");
+        return name.startsWith("qemu") || name.equals("kvm") || name.equals("fio");
     }
 
     private static int countSockets(Path process) throws IOException {
