@@ -4,6 +4,7 @@ import static java.nio.file.LinkOption.NOFOLLOW_LINKS;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.FileVersion;
 import dev.lockstep.block.format.MappingLog.Change;
 import dev.lockstep.block.format.MappingLogFile.Contents;
@@ -76,7 +77,7 @@ final class MappingLogReader {
                         ("cannot open %s: its last unflushed writes are in %s, which cannot be replayed: %s. Give that"
                                         + " file the image's owner and mode, and use the release that wrote it, or"
                                         + " delete it to lose those writes")
-                                .formatted(description, path, e.getMessage()),
+                                .formatted(description, path, FileErrors.reason(e)),
                         e);
             }
             reject(path, e.toString());
