@@ -28,6 +28,7 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
 import java.util.ServiceLoader;
+import java.util.Set;
 import java.util.UUID;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
@@ -38,6 +39,9 @@ import org.slf4j.LoggerFactory;
 ///
 /// @hidden
 public final class OverlayRecords implements NamePolicy.Records {
+    /// The drivers whose data ends with the process. Equal options do not make two of their nodes one image.
+    private static final Set<String> WITHOUT_STORAGE = Set.of("memory", "null-co", "null-aio");
+
     /// The records that this process's environment selects.
     public static final OverlayRecords HOST = new OverlayRecords();
 
@@ -170,6 +174,8 @@ public final class OverlayRecords implements NamePolicy.Records {
             return Stream.of(new File(name).getAbsolutePath());
         } else if (tree.find("url") instanceof Option.Text(String url)) {
             return Stream.of(url);
+        } else if (tree.find("driver") instanceof Option.Text(String driver) && WITHOUT_STORAGE.contains(driver)) {
+            return Stream.empty();
         }
         List<String> below = tree.values().entrySet().stream()
                 .filter(it -> Referrer.isStorageRole(it.getKey()) || it.getKey().matches("[0-9]+"))
