@@ -4,6 +4,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.file.FileOptions.Aio;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.open.BlankCheck;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Numbers;
 import dev.lockstep.image.OpenImage;
@@ -18,11 +19,7 @@ import picocli.CommandLine.Option;
 /// `lockstep img bench`.
 @Command(
         name = "bench",
-        description = {
-            "Benchmark sequential reads or writes on an image.",
-            "",
-            "Warning: -w overwrites the image's data."
-        },
+        description = "Benchmark sequential reads or writes on an image.",
         footer = {"", "Example:", "  lockstep img bench -d 32 -s 64k -t none disk.qcow2"})
 final class BenchCommand implements Callable<Integer> {
     private static final double NANOS_PER_SECOND = 1e9;
@@ -99,6 +96,9 @@ final class BenchCommand implements Callable<Integer> {
             description = "Write instead of reading.")
     private boolean write;
 
+    @Option(names = "--force", description = "Let -w overwrite an image that contains data.")
+    private boolean force;
+
     @Option(
             names = {"-U", "--force-share"},
             description = "Open the image even if another process is writing to it. Not with -w.")
@@ -111,6 +111,9 @@ final class BenchCommand implements Callable<Integer> {
         Inherited how = Images.inherited(!write, cache, forceShare).with(nativeAio ? Aio.NATIVE : aio);
         try (OpenImage opened = Images.openAs(image.spec(), how, cache)) {
             Gate gate = opened.connect(!write);
+            if (write) {
+                BlankCheck.of(force, "--force").requireZeroes(gate, image.spec().text(), 0, gate.size());
+            }
             print(plan.announcement());
             long nanos = new Bench(gate, plan).run();
             print("Run completed in %3.3f seconds.".formatted(nanos / NANOS_PER_SECOND));
@@ -133,6 +136,7 @@ final class BenchCommand implements Callable<Integer> {
         require(bytes * depth <= Bench.TOTAL_BYTES_MAX, "-s times -d must not exceed 1G");
         require(stepBytes <= Integer.MAX_VALUE, "-S must be less than 2G");
         require(pattern >= 0 && pattern <= 255, "--pattern must be from 0 to 255");
+        require(write || !force, "--force needs -w");
         require(flushInterval >= 0, "--flush-interval must not be negative");
         require(flushInterval == 0 || write, "--flush-interval needs -w");
         require(flushInterval == 0 || flushInterval >= depth, "--flush-interval must be at least -d");

@@ -4,6 +4,7 @@ import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.ObjectMapper;
@@ -202,7 +203,13 @@ class ImgCopyIT {
         makeSource("theirs", "cluster_size=65536");
         Files.copy(path("theirs"), path("ours"));
         String theirs = qemuImg("bench " + arguments.replace("IMAGE", "theirs"));
-        String ours = img("bench " + arguments.replace("IMAGE", "ours"));
+        String command = "bench " + arguments.replace("IMAGE", "ours");
+        if (arguments.contains("-w")) {
+            String refusal =
+                    assertThrows(AssertionError.class, () -> img(command)).getMessage();
+            assertTrue(refusal.contains("contains data"), refusal);
+        }
+        String ours = img(command + (arguments.contains("-w") ? " --force" : ""));
         assertEquals(theirs.replaceAll("\\d+\\.\\d{3}", "S"), ours.replaceAll("\\d+\\.\\d{3}", "S"));
         qemuImg("compare ours theirs");
     }
