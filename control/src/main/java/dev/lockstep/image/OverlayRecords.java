@@ -177,11 +177,14 @@ public final class OverlayRecords implements NamePolicy.Records {
         } else if (tree.find("driver") instanceof Option.Text(String driver) && WITHOUT_STORAGE.contains(driver)) {
             return Stream.empty();
         }
-        List<String> below = tree.values().entrySet().stream()
+        List<Option> children = tree.values().entrySet().stream()
                 .filter(it -> Referrer.isStorageRole(it.getKey()) || it.getKey().matches("[0-9]+"))
-                .flatMap(it -> storageOf(it.getValue()))
+                .map(it -> it.getValue())
+                .filter(it -> it instanceof Options || it instanceof Option.Items)
                 .toList();
-        return below.isEmpty() ? Stream.of(JsonOptions.text(tree)) : below.stream();
+        return children.isEmpty()
+                ? Stream.of(JsonOptions.text(tree))
+                : children.stream().flatMap(OverlayRecords::storageOf);
     }
 
     /// Records the names in an image that has just been written to a file, and gives it a token if it needs one.
