@@ -11,6 +11,8 @@ import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.open.Options;
+import dev.lockstep.image.BaseRule;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.qmp.QmpException;
 import java.nio.ByteBuffer;
@@ -232,6 +234,10 @@ class RandomJobsTest {
         if (!chain.contains(opened)) {
             // It may be backed by the base.
             close();
+        }
+        for (Image changed : chain.subList(base, top)) {
+            // The overlays that a stream or a mirror has left behind are not used again.
+            List<String> _ = BaseRule.release(Options.EMPTY.with("filename", changed.file()), null);
         }
         chainJob(
                 "block-commit",

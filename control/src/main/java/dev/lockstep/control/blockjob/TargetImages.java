@@ -12,10 +12,12 @@ import dev.lockstep.control.node.NodeCommands;
 import dev.lockstep.control.node.TargetConsent;
 import dev.lockstep.control.node.TargetRules;
 import dev.lockstep.control.snapshot.SnapshotCommands.NewImageMode;
+import dev.lockstep.image.BaseRule;
 import dev.lockstep.image.ImageText;
 import dev.lockstep.image.NewOverlayImage;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
+import java.util.List;
 import java.util.Set;
 import org.jspecify.annotations.Nullable;
 
@@ -96,9 +98,14 @@ record TargetImages(Names names, NodeCommands nodes, TargetRules rules) {
         Options without = options.with("backing", new Option.Nothing());
         Options whole = !made ? options : below == null ? without : options.with("backing", below.name());
         // For a full copy, an existing image keeps its backing image, so that zeroes are written over it.
-        return alone && (made ? below != null : sync != Sync.FULL)
+        Target target = alone && (made ? below != null : sync != Sync.FULL)
                 ? new Target(open(without, source), (change, node) -> nodes.reopen(change, node, without, whole), made)
                 : new Target(open(whole, source), made);
+        if (sync == Sync.NONE) {
+            // A fleecing image expects its base to be written, even if that has no writer yet.
+            List<String> _ = BaseRule.release(nodes.nodeNames().asChild(source), List.of(rules.locate(target.node())));
+        }
+        return target;
     }
 
     private Node open(Options options, Node source) throws IOException {
