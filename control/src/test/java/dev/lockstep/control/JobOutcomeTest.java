@@ -261,7 +261,8 @@ class JobOutcomeTest extends DaemonFixture {
             }
             default -> {
                 assertEquals("", create("'driver': 'qcow2', 'file': 'target', 'size': " + 4 * SIZE));
-                add("top", "qcow2", "'file': 'target'");
+                // Otherwise each allocating write to this server is flushed, and the failure could lose none.
+                add("top", "qcow2", "'file': 'target', 'mapping-log': false");
                 run("blockdev-snapshot", "{'node': 'disk', 'overlay': 'top'}");
                 run("block-stream", SLOW.formatted(""));
             }

@@ -77,7 +77,7 @@ import picocli.CommandLine.Spec;
             "  lockstep nbd -f raw -r -t -e 0 -x data -b 127.0.0.1 -p 0 /dev/vdb",
             "  lockstep nbd -c /dev/nbd0 -P 2 disk.qcow2          partition 2 as a block device",
             "  lockstep nbd --directory images                    every image in a directory",
-            "  lockstep nbd --keep-overlays clients template.raw  an overlay for each export name",
+            "  lockstep nbd --keep-overlays clients base.raw      an overlay for each export name",
             "  lockstep nbd -L -k /tmp/d.sock                     list a server's exports",
             "  nbdinfo -- [ lockstep nbd -f raw d.raw ]           started by the client",
             "  lockstep nbd -f raw --degrade no-structured,no-zeroes d.raw    imitate an old server",
