@@ -48,6 +48,8 @@ class SourceAsTargetTest {
         expect(0, "", "img create -f qcow2 -b @base -F raw @top");
         // The overlay hides the start of the base with equal data.
         expect(0, "", "io -C -c read\t0\t64k @top");
+        // The exports of the base are writable, so only the check of the source protects it.
+        expect(0, "", "img release @base");
         server.serve(KeyValues.parse("addr.type=unix,addr.path=" + directory.resolve("nbd")));
         export("base", "driver=file,locking=off,filename=@base");
         export("alias", "driver=file,locking=off,filename=@base");
@@ -56,6 +58,8 @@ class SourceAsTargetTest {
                 "top",
                 "driver=qcow2,file.locking=off,file.filename=@top,"
                         + "backing.driver=file,backing.locking=off,backing.filename=@base");
+        // Opening the overlay for writing has recorded it again.
+        expect(0, "", "img release @base");
     }
 
     private void export(String name, String options) throws Exception {
