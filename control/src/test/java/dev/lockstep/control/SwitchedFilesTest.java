@@ -53,6 +53,25 @@ class SwitchedFilesTest extends SwitchFixture {
         assertSurvivesRestart();
     }
 
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void overwritesAFormerImageUnlessItHasBeenReused(boolean isReused) throws Exception {
+        start(RAW);
+        write("e", 0, ++value);
+        move("vm/b", "raw");
+        assertSurvivesRestart();
+        if (isReused) {
+            Path former = Files.writeString(file("vm/a"), "precious");
+            // The clock for file times may not have advanced since the disk's last write.
+            Files.setLastModifiedTime(former, FileTime.fromMillis(1));
+            assertRejected("contains data", "drive-mirror", "{'device': 'e', 'sync': 'full', 'target': '@vm/a'}");
+            assertEquals("precious", Files.readString(former));
+        } else {
+            move("vm/a", "raw");
+            assertSurvivesRestart();
+        }
+    }
+
     @Test
     void keepsACopiedDirectoryApartFromItsOriginal() throws Exception {
         start(RAW);
