@@ -26,6 +26,13 @@ public final class ExportedSite {
 
     /// Returns the site of the image that an edge leads to at present, or null if it has none. It does not block.
     public static @Nullable ImageSite behind(Graph graph, Gate edge) {
+        return behind(graph, edge, false);
+    }
+
+    /// Returns the site of an edge's image, or null if it has none. It does not block.
+    ///
+    /// @param isTransient whether the server exits when its clients have gone
+    public static @Nullable ImageSite behind(Graph graph, Gate edge, boolean isTransient) {
         boolean hasTime = true;
         Node node = graph.target(edge);
         while (node != null && !node.driver().matches("file|host_device")) {
@@ -38,15 +45,19 @@ public final class ExportedSite {
         }
         boolean hasName =
                 node != null && !node.filename().isEmpty() && !node.filename().startsWith("/dev/fdset/");
-        return node == null || !hasName || isReplicated(graph, node) ? null : siteOf(graph, node, hasTime);
+        return node == null || !hasName || isReplicated(graph, node) ? null : siteOf(graph, node, hasTime, isTransient);
     }
 
     /// @param hasTime false if a driver writes to the file when it closes
-    private static ImageSite siteOf(Graph graph, Node storage, boolean hasTime) {
+    private static ImageSite siteOf(Graph graph, Node storage, boolean hasTime, boolean isTransient) {
         return LocalSite.served(Path.of(storage.filename()).toAbsolutePath(), it -> {
             // Whatever has a lost name now is not the exported image.
             return ImageFiles.lostNames(graph, storage).isEmpty()
-                    ? new Report(hasTime ? it.version() : it.version().withoutTime(), it.handle(), it.holdsState())
+                    ? new Report(
+                            hasTime ? it.version() : it.version().withoutTime(),
+                            it.handle(),
+                            it.holdsState(),
+                            isTransient)
                     : Report.NOTHING;
         });
     }

@@ -60,7 +60,7 @@ public enum SiteCommand {
 
     /// Encodes the reply to [#INSPECT] into a buffer of its length. A text that is too long is sent as empty.
     public static void encode(Report report, ByteBuffer reply) {
-        reply.putShort((short) (report.holdsState() ? 1 : 0));
+        reply.putShort((short) ((report.holdsState() ? 1 : 0) | (report.isTransient() ? 2 : 0)));
         for (String text :
                 new String[] {report.version().identity(), report.version().modified(), report.handle()}) {
             byte[] bytes = text.getBytes(UTF_8);
@@ -74,8 +74,8 @@ public enum SiteCommand {
     ///
     /// @throws IllegalArgumentException if a text is too long
     public static Report decode(ByteBuffer reply) {
-        boolean holdsState = (reply.getShort() & 1) != 0;
-        return new Report(new FileVersion(text(reply), text(reply)), text(reply), holdsState);
+        short flags = reply.getShort();
+        return new Report(new FileVersion(text(reply), text(reply)), text(reply), (flags & 1) != 0, (flags & 2) != 0);
     }
 
     private static String text(ByteBuffer reply) {

@@ -64,13 +64,16 @@ record MappingLogStorage(Gate image, @Nullable Gate dataFile) {
         return node != null && node.bare() instanceof ImageSite.Provider export ? export.site() : null;
     }
 
-    /// Returns an empty string if there is no site, or no reply in time.
+    /// Returns an empty string if there is no site, or no reply in time. So it does for a server that would exit after
+    /// a
+    /// kill of this process, because the log could then never be replayed.
     private static String handleOf(@Nullable ImageSite site) {
         AtomicReference<String> handle = new AtomicReference<>("");
         if (site != null) {
             boolean _ = BriefCalls.test(handle, INSPECTION_TIMEOUT, () -> {
                 try {
-                    handle.set(site.inspect(false).handle());
+                    ImageSite.Report report = site.inspect(false);
+                    handle.set(report.isTransient() ? "" : report.handle());
                     return true;
                 } catch (IOException _) {
                     return false;

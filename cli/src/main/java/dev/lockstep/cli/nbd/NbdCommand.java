@@ -307,9 +307,10 @@ public final class NbdCommand implements Callable<Integer> {
                 monitor.adopt(opened);
                 export = export(opened);
                 ImageOpener opener = image.opener(opened.graph(), monitor.daemon(), objects);
+                boolean isTransient = !listening.isPersistent() || captive.hasCommand();
                 exports = onDemand.hasOverlays()
                         ? serve(onDemand.overlays(opened, export, opener), opener, options)
-                        : Exports.withSites(it -> ExportedSite.behind(opened.graph(), it.root()), export);
+                        : Exports.withSites(it -> ExportedSite.behind(opened.graph(), it.root(), isTransient), export);
             }
             server = NbdServer.start(exports, options);
             clientTesting.inject(server);

@@ -163,6 +163,11 @@ final class NbdListening {
         return stdio;
     }
 
+    /// Whether the server keeps running after its last client has gone.
+    boolean isPersistent() {
+        return persistent && !stdio;
+    }
+
     /// Has the effect of `-t`.
     void setPersistent() {
         persistent = true;

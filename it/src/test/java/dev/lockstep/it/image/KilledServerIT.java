@@ -105,6 +105,17 @@ class KilledServerIT {
 
     @Slow
     @Test
+    void writes_survive_on_an_export_that_ends_with_its_killed_client() throws Exception {
+        createWithFixedLength();
+        String socket = directory.resolve("once.sock").toString();
+        try (Lockstep storage = Lockstep.start("nbd", "-k", socket, "-f", "raw", image())) {
+            writeAndKill("qcow2", storage.uri());
+        }
+        Tool.succeed("io", "-f", "qcow2", "-c", "read -P 7 1M 64k", image());
+    }
+
+    @Slow
+    @Test
     void a_log_is_not_replayed_after_the_export_has_restarted() throws Exception {
         createWithFixedLength();
         try (Lockstep storage = serve("-f", "raw", image())) {

@@ -16,8 +16,14 @@ public interface ImageSite {
     ///
     /// @param handle equal for two sites only if they are the same storage, unless it is empty. It is not stored
     /// @param holdsState whether the site has a place for a state file, which a block device has not
-    record Report(FileVersion version, String handle, boolean holdsState) {
+    /// @param isTransient whether the site's server exits when its clients have gone
+    record Report(FileVersion version, String handle, boolean holdsState, boolean isTransient) {
         public static final Report NOTHING = new Report(FileVersion.UNKNOWN, "", false);
+
+        /// Creates the report of a site that outlives its clients.
+        public Report(FileVersion version, String handle, boolean holdsState) {
+            this(version, handle, holdsState, false);
+        }
     }
 
     /// A remote device whose server may offer the site of its image.
