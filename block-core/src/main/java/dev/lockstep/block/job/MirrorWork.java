@@ -156,6 +156,8 @@ public final class MirrorWork implements LiveWork {
         Precondition first = precondition;
         if (first != null) {
             first.check(running);
+            // The job may have been cancelled, and have lost its target, while the check's last read hung.
+            running.advance(0, 0);
             precondition = null;
             if (mirror.atOnce()) {
                 setWriteBlocking(true);
