@@ -53,7 +53,17 @@ final class Images {
             return opened;
         }
         opened.close();
-        openAlone(spec, cache).close();
+        try {
+            openAlone(spec, cache).close();
+        } catch (BlockException e) {
+            throw new BlockException(
+                    e.kind(),
+                    ("cannot use %1$s as a backing image before the writes of a killed process are stored in it. Run"
+                                    + " `lockstep img check -r leaks %1$s`, and repeat this command. Storing them here"
+                                    + " has failed: %2$s")
+                            .formatted(spec.text(), e.getMessage()),
+                    e);
+        }
         return openToRead(spec, cache, forceShare);
     }
 

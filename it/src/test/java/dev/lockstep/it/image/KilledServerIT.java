@@ -168,6 +168,20 @@ class KilledServerIT {
 
     @Slow
     @Test
+    void a_rebase_that_cannot_store_the_log_of_its_new_backing_image_gives_a_remedy() throws Exception {
+        createAndKill("qcow2");
+        String top = directory.resolve("top").toString();
+        Tool.succeed("img", "create", "-f", "qcow2", "-u", "-b", image(), "-F", "qcow2", top, Integer.toString(SIZE));
+        String[] rebase = {"img", "rebase", "-f", "qcow2", "-b", image(), "-F", "qcow2", top};
+
+        assertTrue(Lockstep.run(rebase).toString().contains("img check -r leaks"));
+        Tool.succeed("img", "check", "-r", "leaks", image());
+        Tool.succeed(rebase);
+        Tool.succeed("io", "-f", "qcow2", "-c", "read -P 7 1M 64k", top);
+    }
+
+    @Slow
+    @Test
     void a_log_of_another_boot_is_deleted() throws Exception {
         createAndKill("qcow2");
         try (FileChannel log = FileChannel.open(logs().getFirst(), StandardOpenOption.WRITE)) {
