@@ -1,13 +1,13 @@
 package dev.lockstep.image;
 
 import dev.lockstep.block.file.ImageFiles;
+import dev.lockstep.block.file.ImageSite;
+import dev.lockstep.block.file.ImageSite.Report;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.open.Formats;
 import dev.lockstep.block.qcow2.Qcow2Device;
-import dev.lockstep.block.quorum.state.ImageSite;
-import dev.lockstep.block.quorum.state.ImageSite.Report;
 import dev.lockstep.block.quorum.state.LocalSite;
 import dev.lockstep.block.raw.RawDevice;
 import java.nio.file.Path;

@@ -4,6 +4,7 @@ import static dev.lockstep.block.Units.SECTOR_BYTES;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.FileCalls;
+import dev.lockstep.block.file.ImageSite;
 import dev.lockstep.block.format.FreshFile;
 import dev.lockstep.block.graph.ExportIdentity;
 import dev.lockstep.block.graph.Gate;
@@ -11,7 +12,6 @@ import dev.lockstep.block.open.BlankCheck;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.OptionReader;
-import dev.lockstep.block.quorum.state.ImageSite;
 import dev.lockstep.block.quorum.state.LocalSite;
 import java.io.IOException;
 import java.io.RandomAccessFile;

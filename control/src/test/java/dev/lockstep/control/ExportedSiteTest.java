@@ -10,7 +10,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.file.FileVersion;
-import dev.lockstep.block.quorum.state.ImageSite;
+import dev.lockstep.block.file.ImageSite;
 import dev.lockstep.nbd.client.RemoteDevice;
 import java.nio.file.Files;
 import java.util.List;

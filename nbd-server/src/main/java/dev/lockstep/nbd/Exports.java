@@ -1,7 +1,7 @@
 package dev.lockstep.nbd;
 
+import dev.lockstep.block.file.ImageSite;
 import dev.lockstep.block.graph.Gate;
-import dev.lockstep.block.quorum.state.ImageSite;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;

@@ -3,7 +3,7 @@ package dev.lockstep.nbd;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import dev.lockstep.block.file.FileVersion;
-import dev.lockstep.block.quorum.state.ImageSite.Report;
+import dev.lockstep.block.file.ImageSite.Report;
 import java.nio.ByteBuffer;
 import org.jspecify.annotations.Nullable;
 

@@ -1,10 +1,10 @@
 package dev.lockstep.block.format;
 
 import dev.lockstep.block.file.BriefCalls;
+import dev.lockstep.block.file.ImageSite;
 import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Node;
-import dev.lockstep.block.quorum.state.ImageSite;
 import java.io.IOException;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -64,9 +64,8 @@ record MappingLogStorage(Gate image, @Nullable Gate dataFile) {
         return node != null && node.bare() instanceof ImageSite.Provider export ? export.site() : null;
     }
 
-    /// Returns an empty string if there is no site, or no reply in time. So it does for a server that would exit after
-    /// a
-    /// kill of this process, because the log could then never be replayed.
+    /// Returns an empty string if there is no site, no reply in time, or a server that would exit after a kill of this
+    /// process. The log could then never be replayed.
     private static String handleOf(@Nullable ImageSite site) {
         AtomicReference<String> handle = new AtomicReference<>("");
         if (site != null) {

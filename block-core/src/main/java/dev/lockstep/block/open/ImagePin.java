@@ -2,7 +2,7 @@ package dev.lockstep.block.open;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.file.FileVersion;
-import dev.lockstep.block.quorum.state.ImageSite;
+import dev.lockstep.block.file.ImageSite;
 import dev.lockstep.block.quorum.state.StateCopy;
 import dev.lockstep.block.quorum.state.StateRecord;
 import dev.lockstep.block.quorum.vote.ChildIo;

@@ -1,7 +1,7 @@
 package dev.lockstep.control.export;
 
 import dev.lockstep.block.bitmap.DirtyBitmap;
-import dev.lockstep.block.quorum.state.ImageSite;
+import dev.lockstep.block.file.ImageSite;
 import dev.lockstep.control.lookup.ExportTable;
 import dev.lockstep.control.lookup.ExportTable.Entry;
 import dev.lockstep.export.Endpoint;

@@ -2,13 +2,13 @@ package dev.lockstep.control.ondemand;
 
 import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.file.FileErrors;
+import dev.lockstep.block.file.ImageSite;
 import dev.lockstep.block.graph.Access;
 import dev.lockstep.block.graph.ClientWrites;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.memory.MemoryDevice;
-import dev.lockstep.block.quorum.state.ImageSite;
 import dev.lockstep.control.Daemon;
 import dev.lockstep.image.ExportedSite;
 import dev.lockstep.nbd.Export;

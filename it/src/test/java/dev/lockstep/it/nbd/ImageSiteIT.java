@@ -5,7 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertNull;
 
 import dev.lockstep.block.file.FileVersion;
-import dev.lockstep.block.quorum.state.ImageSite;
+import dev.lockstep.block.file.ImageSite;
 import dev.lockstep.it.Lockstep;
 import dev.lockstep.it.Tool;
 import dev.lockstep.nbd.NbdUri;

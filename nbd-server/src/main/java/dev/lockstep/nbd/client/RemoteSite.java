@@ -7,7 +7,7 @@ import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.Capabilities.Support;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.file.FileErrors;
-import dev.lockstep.block.quorum.state.ImageSite;
+import dev.lockstep.block.file.ImageSite;
 import dev.lockstep.block.quorum.state.LocalSite;
 import dev.lockstep.block.quorum.state.StateLayout;
 import dev.lockstep.nbd.NbdProtocol;

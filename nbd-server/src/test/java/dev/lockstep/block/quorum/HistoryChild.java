@@ -2,9 +2,9 @@ package dev.lockstep.block.quorum;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.file.ImageSite;
 import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.Gate;
-import dev.lockstep.block.quorum.state.ImageSite;
 import dev.lockstep.block.quorum.vote.ChildSource;
 import dev.lockstep.block.quorum.vote.OpenChild;
 import dev.lockstep.nbd.Address;

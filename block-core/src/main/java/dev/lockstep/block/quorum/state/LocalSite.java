@@ -10,6 +10,7 @@ import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
 import dev.lockstep.block.file.FileVersion;
+import dev.lockstep.block.file.ImageSite;
 import dev.lockstep.block.file.SideFiles;
 import java.io.IOException;
 import java.nio.file.Files;

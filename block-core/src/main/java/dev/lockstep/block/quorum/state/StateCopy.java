@@ -10,6 +10,7 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.file.FileErrors;
+import dev.lockstep.block.file.ImageSite;
 import dev.lockstep.block.file.IoPool;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.intent.WriteIntentFile;

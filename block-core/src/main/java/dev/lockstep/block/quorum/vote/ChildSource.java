@@ -2,9 +2,9 @@ package dev.lockstep.block.quorum.vote;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.file.FileVersion;
+import dev.lockstep.block.file.ImageSite;
 import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.Gate;
-import dev.lockstep.block.quorum.state.ImageSite;
 import dev.lockstep.block.quorum.state.LocalSite;
 import java.nio.file.Path;
 import org.jspecify.annotations.Nullable;

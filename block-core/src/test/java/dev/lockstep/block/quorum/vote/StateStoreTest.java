@@ -3,7 +3,7 @@ package dev.lockstep.block.quorum.vote;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import dev.lockstep.block.BlockException;
-import dev.lockstep.block.quorum.state.ImageSite;
+import dev.lockstep.block.file.ImageSite;
 import dev.lockstep.block.quorum.state.LocalSite;
 import dev.lockstep.block.quorum.state.StateCopy;
 import java.nio.file.Path;

@@ -1,8 +1,8 @@
 package dev.lockstep.nbd.server.transmission;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.file.ImageSite;
 import dev.lockstep.block.graph.Gate;
-import dev.lockstep.block.quorum.state.ImageSite;
 import dev.lockstep.nbd.NbdErrors;
 import dev.lockstep.nbd.NbdProtocol;
 import dev.lockstep.nbd.Negotiation.Transmission;

@@ -1,7 +1,6 @@
-package dev.lockstep.block.quorum.state;
+package dev.lockstep.block.file;
 
 import dev.lockstep.block.BlockDevice;
-import dev.lockstep.block.file.FileVersion;
 import java.io.IOException;
 import java.time.Duration;
 import org.jspecify.annotations.Nullable;
@@ -14,7 +13,7 @@ import org.jspecify.annotations.Nullable;
 public interface ImageSite {
     /// What is at a site.
     ///
-    /// @param handle equal for two sites only if they are the same storage, unless it is empty. It is not stored
+    /// @param handle equal for two sites only if they are the same storage, unless it is empty
     /// @param holdsState whether the site has a place for a state file, which a block device has not
     /// @param isTransient whether the site's server exits when its clients have gone
     record Report(FileVersion version, String handle, boolean holdsState, boolean isTransient) {
