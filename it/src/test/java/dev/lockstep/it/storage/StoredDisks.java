@@ -117,13 +117,13 @@ abstract class StoredDisks {
         try (PeerServer _ = serve(disk)) {
             for (String command : List.of("snapshot -c monday", "check -r all")) {
                 String error = Peer.run(net.lockstep(
-                                "img %s %s".formatted(command, disk).split(" ", -1)))
+                                "img %s -f qcow2 %s".formatted(command, disk).split(" ", -1)))
                         .expectErrorLine();
                 assertTrue(error.contains("it is open in another program"), error);
             }
             ours("img", "resize", "-q", "-f", "raw", disk, "+1M");
         }
-        ours("img", "snapshot", "-c", "monday", disk);
+        ours("img", "snapshot", "-f", "qcow2", "-c", "monday", disk);
     }
 
     @Test
