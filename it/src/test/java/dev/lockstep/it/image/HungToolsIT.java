@@ -24,7 +24,7 @@ class HungToolsIT {
     @ParameterizedTest
     @CsvSource({
         "TERM, 143, true, img convert -f raw URI @/out",
-        "TERM, 143, true, img convert -f raw @/top quorum:2/2:@/out:URI",
+        "TERM, 143, true, img convert --force -f raw @/top quorum:2/2:@/out:URI",
         "INT, 130, true, img dd -f raw if=URI of=@/out",
         "TERM, 143, true, img commit @/top",
         "INT, 130, false, copy URI null:"
@@ -42,6 +42,8 @@ class HungToolsIT {
                     .expectSuccess();
             Peer.run("qemu-io", "-c", "write 0 64k", "" + directory.resolve("top"))
                     .expectSuccess();
+            // One case overwrites the overlay's base.
+            Lockstep.run(words("img release " + uri)).expectSuccess();
             Path log = directory.resolve("tool.log");
             tool = Lockstep.launch(log, words(line.replace("URI", uri)));
             await().atMost(Lockstep.RUN_LIMIT)

@@ -120,7 +120,8 @@ class ImageNamesIT {
                 Peer.Result theirs = qemu("img convert -O raw top out");
                 String expected = outcome(theirs);
                 // Where the name is a protocol node, QEMU rejects a format, which Lockstep ignores.
-                if (!expected.equals(outcome(Tool.runIn(directory, words("img convert -O raw top out"))))
+                if (!expected.equals(
+                                outcome(Tool.runIn(directory, words("img convert --allow-path any -O raw top out"))))
                         && !name.startsWith("json:{\"driver\":\"file\"")) {
                     differences.add("%s as %s: %s".formatted(name, format, theirs.errors()));
                 }

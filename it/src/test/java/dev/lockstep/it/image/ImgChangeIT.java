@@ -214,6 +214,7 @@ class ImgChangeIT {
                     "-b short -F raw",
                     "-o data_file=IMAGE.data,data_file_raw=off",
                     "-o data_file=IMAGE.data,data_file_raw=on")) {
+                Files.deleteIfExists(directory.resolve("ours.qcow2"));
                 both("create -q -f qcow2 " + options + " IMAGE 1M");
                 both("resize -q --preallocation=" + mode + " IMAGE 2M");
                 String what = mode + " " + options;
