@@ -240,8 +240,11 @@ class HttpIT {
         }
         assertEquals("", Files.readString(directory.resolve("access.log")));
         images.stream()
-                .filter(it -> !it.equals("dots"))
+                .filter(it -> !it.equals("dots") && !it.equals("nested"))
                 .forEach(it -> succeed("img compare --allow-url HTTP/ www/raw " + it));
+        // A filter in a name could open other files.
+        fails("--allow-path", "img convert --allow-url HTTP/ nested out");
+        succeed("img compare --allow-url HTTP/ --allow-path any www/raw nested");
         shell("LOCKSTEP_ALLOW_URL='HTTPS/ HTTP/' lockstep img compare deep www/raw");
     }
 
