@@ -249,9 +249,9 @@ class ClientOverlaysIT extends OnDemandFixture {
         assertTrue(output.contains("of name-pc1 is complete"), output);
         assertHolds(connect("root/pc1"), 0, 2);
         stop();
-        String error = Tool.run("io", "-f", "raw", "-c", "write 0 512", template.toString())
-                .expectErrorLine();
-        assertTrue(error.contains("name-pc1.qcow2"), error);
+        Peer.Result write = Tool.run("io", "-f", "raw", "-c", "write 0 512", template.toString());
+        assertEquals(1, write.exit(), write::toString);
+        assertTrue(write.errors().contains("name-pc1.qcow2"), write::toString);
     }
 
     @Test
