@@ -276,28 +276,28 @@ public final class PairNodes implements AutoCloseable {
         parts().forEach(part -> ImageFiles.startWriteback(graph, part.edge()));
     }
 
-    /// Returns when a file that an image refers to, such as a backing file, was last modified; 0 if there is none. The
-    /// result is [Long#MAX_VALUE] if data lies on a block device or a server, whose changes leave no trace.
+    /// Returns when a file that an image refers to, such as a backing file, was last modified; 0 if there is none.
     public long dependenciesModifiedMillis() {
         return parts.stream()
-                .mapToLong(
-                        part -> modifiedMillis(target(part.edge()), part.disk().file()))
+                .flatMap(part -> storageOf(part.edge())
+                        .filter(file -> !file.equals(part.disk().file())))
+                .filter(Files::isRegularFile)
+                .mapToLong(file -> file.toFile().lastModified())
                 .max()
                 .orElse(0);
     }
 
-    private long modifiedMillis(Node node, @Nullable Path image) {
-        if (!node.children().isEmpty()) {
-            return node.children().values().stream()
-                    .mapToLong(edge -> modifiedMillis(target(edge), image))
-                    .max()
-                    .orElse(0);
-        }
-        Path file = Path.of(node.filename());
-        if (!Files.isRegularFile(file)) {
-            return Long.MAX_VALUE;
-        }
-        return file.equals(image) ? 0 : file.toFile().lastModified();
+    /// Whether data lies on a block device or a server, where no modification time shows a change.
+    public boolean hasUntimedStorage() {
+        return !parts.stream().flatMap(part -> storageOf(part.edge())).allMatch(Files::isRegularFile);
+    }
+
+    /// Returns the names of the nodes without children that an edge leads to.
+    private Stream<Path> storageOf(Gate edge) {
+        Node node = target(edge);
+        return node.children().isEmpty()
+                ? Stream.of(Path.of(node.filename()))
+                : node.children().values().stream().flatMap(this::storageOf);
     }
 
     /// Lifts the I/O limits, and lists the disks for a [dev.lockstep.block.Shutdown].

@@ -17,7 +17,6 @@ import dev.lockstep.block.file.SideFiles;
 import dev.lockstep.block.file.TruncationGuard;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.colo.disk.PairNodes;
-import dev.lockstep.colo.machine.DiskIdentity;
 import dev.lockstep.colo.machine.Enrolment;
 import dev.lockstep.colo.machine.MemberStatus;
 import dev.lockstep.colo.machine.ReplicaState;
@@ -93,7 +92,8 @@ public final class NodeChecksums implements AutoCloseable {
     /// @param state the path of the state file
     /// @param isMember whether the node has a member's name
     /// @param isForcedPrimary whether the operator starts the node as the primary with `--force`
-    public record Settings(Path state, boolean isMember, boolean isForcedPrimary) {}
+    /// @param syncsFully whether the operator starts the node with `--sync full`
+    public record Settings(Path state, boolean isMember, boolean isForcedPrimary, boolean syncsFully) {}
 
     /// Opens the checksums. [#start] follows.
     ///
@@ -118,7 +118,7 @@ public final class NodeChecksums implements AutoCloseable {
         disk = isEnabled ? new Gate(image) : image;
         if (isEnabled) {
             checkReaders();
-            open(!settings.isMember() && !hasMembers(stateFile.enrolment()));
+            open(!settings.isMember() && !hasMembers(stateFile.enrolment()), settings.isForcedPrimary() && settings.syncsFully());
             if (mayBeTampered && settings.isForcedPrimary()) {
                 acceptChanges();
             }
@@ -243,12 +243,13 @@ public final class NodeChecksums implements AutoCloseable {
     }
 
     /// Whether another program may have changed a pair's images in a way that the state file does not show.
-    private boolean mayHaveChanged(ChecksumMarks own) {
-        return stateFile.diskIdentity() != DiskIdentity.SAME
+    /// Storage without a modification time counts as unchanged, unless the operator forces a full resync from it.
+    private boolean mayHaveChanged(ChecksumMarks own, boolean isForcedSource) {
+        return (isForcedSource && nodes.hasUntimedStorage())
                 || !own.explainsModification(Math.max(stateFile.modifiedMillis(), nodes.dependenciesModifiedMillis()));
     }
 
-    private void open(boolean isPair) throws IOException {
+    private void open(boolean isPair, boolean isForcedSource) throws IOException {
         // A new member's bitmap says nothing about the checksums that the node has kept in a pair.
         boolean mayBeValid = isPair || hasMembers(stateFile.enrolment());
         Gate file = null;
@@ -267,7 +268,7 @@ public final class NodeChecksums implements AutoCloseable {
                     device.invalidate(0);
                 }
             } else if (own != null) {
-                if (mayHaveChanged(own)) {
+                if (mayHaveChanged(own, isForcedSource)) {
                     device.unsettle();
                 }
                 // An earlier start may have found the change.

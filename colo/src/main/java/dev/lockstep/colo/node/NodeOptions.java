@@ -513,6 +513,6 @@ public final class NodeOptions {
 
     NodeChecksums.Settings checksumSettings() {
         return new NodeChecksums.Settings(
-                state, !settings.members().self().isEmpty(), force && role.equals(Optional.of(Role.PRIMARY)));
+                state, !settings.members().self().isEmpty(), force && role.equals(Optional.of(Role.PRIMARY)), sync == SyncMode.FULL);
     }
 }

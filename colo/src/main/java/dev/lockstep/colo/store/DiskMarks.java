@@ -355,24 +355,32 @@ public final class DiskMarks {
     /// @param sizes the virtual size of each disk. A disk that has grown may have been modified
     DiskIdentity compare(List<String> lockFile, List<Long> sizes) {
         DiskIdentity worst = DiskIdentity.SAME;
-        int previous = -1;
         for (int index = 0; index < disks.size(); index++) {
-            Marks disk = disks.get(index);
-            DiskIdentity identity = compare(disk, lockFile);
+            DiskIdentity identity = compare(disks.get(index), lockFile);
             if (identity == DiskIdentity.CHANGED || wasModified(index, lockFile, sizes.get(index))) {
                 return DiskIdentity.CHANGED;
             }
-            // The write-intent bitmap depends on the order of the disks.
+            if (identity == DiskIdentity.UNKNOWN) {
+                worst = identity;
+            }
+        }
+        return areReordered(lockFile) ? DiskIdentity.UNKNOWN : worst;
+    }
+
+    /// Whether a lock file lists the disks in another order, on which the write-intent bitmap and the checksums depend.
+    boolean areReordered(List<String> lockFile) {
+        int previous = -1;
+        for (Marks disk : disks) {
             int position = lockFile.indexOf(
-                    identity == DiskIdentity.SAME
+                    compare(disk, lockFile) == DiskIdentity.SAME
                             ? ImageIdentity.withoutDeviceNumber(disk.proofs().getFirst())
                             : disk.place());
-            if (identity == DiskIdentity.UNKNOWN || position < previous) {
-                worst = DiskIdentity.UNKNOWN;
+            if (position < previous) {
+                return true;
             }
             previous = position;
         }
-        return worst;
+        return false;
     }
 
     /// Whether a file has been modified since its node was stopped, even if it has only grown.

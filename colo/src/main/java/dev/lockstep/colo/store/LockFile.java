@@ -63,7 +63,8 @@ final class LockFile implements AutoCloseable {
     /// Whether the disks had other times than at the stop, and have matched their checksums.
     private boolean isVerified;
 
-    /// Whether the last start has found another disk, or an early release has written the file.
+    /// Whether the last start has found another disk, the disks were reordered, or an early release has written the
+    /// file.
     private boolean followsOtherDisk;
 
     /// The inputs with which [#claim] last found nothing to write. Each store of a record claims the file.
@@ -173,7 +174,8 @@ final class LockFile implements AutoCloseable {
             return DiskIdentity.CHANGED;
         }
         DiskIdentity identity = marks.compare(lines, sizes.get());
-        followsOtherDisk = lines.stream().noneMatch(Relocation::isLine);
+        followsOtherDisk = lines.stream().noneMatch(Relocation::isLine)
+                || (identity == DiskIdentity.UNKNOWN && marks.areReordered(lines));
         if (identity == DiskIdentity.CHANGED) {
             boolean fits = marks.mayBeCopies(lines, recorded, sizes.get());
             Rule rule = relocation.decide(marks, lines, fits, isMember, content);

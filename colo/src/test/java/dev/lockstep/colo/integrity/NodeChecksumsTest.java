@@ -84,7 +84,7 @@ class NodeChecksumsTest {
         stateFile = StateFiles.open(state, disks);
         nodes = new PairNodes(monitor.daemon(), "vm1", disks);
         checksums = new NodeChecksums(
-                new NodeChecksums.Settings(state, !isPair, false), nodes, stateFile, List::of, _ -> {});
+                new NodeChecksums.Settings(state, !isPair, false, false), nodes, stateFile, List::of, _ -> {});
         checksums.start();
         enrolment = new Enrolment("a", Optional.of(Membership.first("a", members, 2)));
         storeState();

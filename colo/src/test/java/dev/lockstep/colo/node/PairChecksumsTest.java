@@ -13,6 +13,7 @@ import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.checksum.Integrity;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
+import dev.lockstep.block.filter.fault.FaultDevice;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.intent.WriteIntentFile;
 import dev.lockstep.block.qcow2.create.CreateOptions;
@@ -29,6 +30,9 @@ import dev.lockstep.colo.store.StateFile;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.nbd.client.RemoteOptions;
+import dev.lockstep.nbd.Export;
+import dev.lockstep.nbd.Exports;
+import dev.lockstep.nbd.server.NbdServer;
 import java.io.IOException;
 import java.io.RandomAccessFile;
 import java.nio.ByteBuffer;
@@ -39,6 +43,7 @@ import java.nio.file.StandardOpenOption;
 import java.nio.file.attribute.FileTime;
 import java.time.Duration;
 import java.time.Instant;
+import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.HashMap;
 import java.util.List;
@@ -64,6 +69,8 @@ class PairChecksumsTest {
     Path directory;
 
     private final Map<String, ReplicaNode> nodes = new HashMap<>();
+    private final Map<String, FaultDevice> drives = new HashMap<>();
+    private final List<AutoCloseable> storage = new ArrayList<>();
     private Mode mode = Mode.SYNC;
     private Function<String, Disks> disks = host -> Disks.lone(disk(host), "raw");
     private Duration clearInterval = Duration.ofHours(1);
@@ -79,7 +86,14 @@ class PairChecksumsTest {
     }
 
     @AfterEach
-    void crashAll() throws IOException {
+    void closeAll() throws Exception {
+        crashAll();
+        for (AutoCloseable each : storage.reversed()) {
+            each.close();
+        }
+    }
+
+    private void crashAll() throws IOException {
         for (String host : List.of(PRIMARY, SECONDARY)) {
             if (nodes.containsKey(host)) {
                 Objects.requireNonNull(nodes.remove(host)).crash();
@@ -208,6 +222,30 @@ class PairChecksumsTest {
         assertStored(BLOCK_BYTES, 2, 2);
     }
 
+    /// Like a block device, a server has no modification time.
+    @Slow
+    @Test
+    void storage_without_a_modification_time_keeps_its_checksums_after_a_clean_stop() throws Exception {
+        serveDisks();
+        startPair(SyncMode.NONE);
+        write(PRIMARY, 0, 1);
+        write(PRIMARY, BLOCK_BYTES, 2);
+        awaitChecksums();
+        stopPair();
+        rot(PRIMARY, 0, 9);
+
+        NodeOptions.Builder alone = options(PRIMARY).role(Role.PRIMARY).force(true);
+        alone.peer(socket("absent"), socket("absent.monitor"));
+        nodes.put(PRIMARY, ReplicaNode.start(alone.build()));
+
+        assertEquals(0, integrity(PRIMARY).uncheckedBytes());
+        assertThrows(BlockException.class, () -> read(PRIMARY, 0));
+        assertEquals(2, read(PRIMARY, BLOCK_BYTES));
+        startSecondary();
+        node(PRIMARY).resync(node(SECONDARY).targetExport(), socket(SECONDARY + ".monitor"), false);
+        eventually(() -> assertStored(0, 1, 1));
+    }
+
     @Slow
     @Test
     void where_a_change_cannot_be_excluded_equal_copies_are_accepted_and_a_matching_one_wins() throws Exception {
@@ -233,8 +271,7 @@ class PairChecksumsTest {
         assertStored(3 * BLOCK_BYTES, 1, 1);
     }
 
-    /// A block device is unsettled after each start, like a file without its marks. The copies differ until the stop,
-    /// so that the block stays unchecked.
+    /// A file without its marks starts unsettled. The copies differ until the stop, so that the block stays unchecked.
     @Slow
     @Test
     void an_offline_change_to_an_unchecked_block_of_the_primary_stays() throws Exception {
@@ -520,6 +557,21 @@ class PairChecksumsTest {
                 .during(Duration.ofSeconds(3))
                 .untilAsserted(() -> assertEquals(
                         "failed", node(SECONDARY).status().toJson().path("disk").asText()));
+    }
+
+    /// Puts each image behind a server, whose faults are in `drives`.
+    private void serveDisks() throws IOException {
+        for (String host : List.of(PRIMARY, SECONDARY)) {
+            FileDevice file = FileDevice.open(FileOptions.of(disk(host)));
+            storage.add(file);
+            FaultDevice drive = new FaultDevice(new Gate(file));
+            drives.put(host, drive);
+            NbdServer server = NbdServer.start(Exports.of(new Export("", drive)));
+            storage.add(server);
+            Address _ = server.listen(socket(host + ".drive"));
+        }
+        disks = host -> new Disks(
+                List.of(new Disks.Disk("", "nbd+unix:///?socket=" + directory.resolve(host + ".drive"), "raw")));
     }
 
     private void rollBack() throws Exception {
