@@ -221,6 +221,7 @@ final class CheckedBlocks {
                     BLOCK_BYTES,
                     "too many ranges are lost; restore the volume from a backup");
         }
+        store.failedWrite.noteChange(block * BLOCK_BYTES, BLOCK_BYTES);
         ledger.remove(Entry.DAMAGED, block, block + 1);
         found(block).ifPresent(checksum -> ledger.noteWrongData(block, checksum));
         if (proof != 0) {
@@ -277,12 +278,16 @@ final class CheckedBlocks {
             }
             isWritten = mayBlock || image.writeNow(offset, data.duplicate());
         } catch (BlockException | RuntimeException e) {
+            store.failedWrite.noteFailure(offset, data, e);
             for (int index = 0; index < computed.length; index++) {
                 if (!mayBlock || mayHold((first + index) * BLOCK_BYTES, block(data, index), true)) {
                     ledger.add(Entry.UNSETTLED, first + index, first + index + 1);
                 }
             }
             throw e;
+        }
+        if (isWritten) {
+            store.failedWrite.noteWrite(offset, data.remaining());
         }
         if (isWritten && checksums.write(first, computed, mayBlock)) {
             drive.forget(first, first + computed.length);
@@ -321,9 +326,11 @@ final class CheckedBlocks {
     void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
         long first = offset / BLOCK_BYTES;
         long end = Math.ceilDiv(offset + length, BLOCK_BYTES);
+        store.failedWrite.noteChange(offset, length);
         try {
             image.zero(offset, length, flags);
         } catch (BlockException e) {
+            store.failedWrite.noteFailure(offset, ByteBuffer.allocate((int) Math.min(BLOCK_BYTES, length)), e);
             if (e.kind() != Kind.UNSUPPORTED) {
                 unsettleZeroedBlocks(first, end);
             }

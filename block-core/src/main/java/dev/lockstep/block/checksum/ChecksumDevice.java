@@ -180,6 +180,14 @@ public final class ChecksumDevice extends FilterDevice implements Resizable {
         return blocks.drive.pollSlowFailure() || repair.isFetching() || (awaitsReads && blocks.drive.hasStalledRead());
     }
 
+    /// Repeats the last write, repair or write-back that the image has failed, unless an earlier call has succeeded.
+    /// No readable block changes.
+    public void repeatFailedWrite() throws BlockException {
+        try (var _ = blocks.ranges.exclusive(0, size())) {
+            store.failedWrite.repeat(blocks, store);
+        }
+    }
+
     /// Durably makes the blocks that a range touches fail every read until they are overwritten or repaired.
     ///
     /// @param proofs returns the [BlockEvidence#proof] for the block at an offset

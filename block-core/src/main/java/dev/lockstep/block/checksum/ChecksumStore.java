@@ -27,6 +27,7 @@ final class ChecksumStore {
 
     final BlockLedger ledger = new BlockLedger();
     final ChecksumFile checksums;
+    final FailedWrite failedWrite;
 
     private final BlockDevice image;
     private final HostFile file;
@@ -66,6 +67,7 @@ final class ChecksumStore {
         this.image = image;
         this.file = file;
         this.copy = copy;
+        failedWrite = new FailedWrite(image);
         checksums = new ChecksumFile(
                 file,
                 ChecksumHeader.BYTES,
@@ -219,6 +221,7 @@ final class ChecksumStore {
             image.flush();
         } catch (BlockException e) {
             flushFailed = true;
+            failedWrite.noteFailedFlush();
             distrustRecentWrites(Entry.UNSETTLED, writesUnmarked);
             throw e;
         }

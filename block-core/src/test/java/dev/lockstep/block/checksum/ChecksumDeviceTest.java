@@ -159,6 +159,53 @@ class ChecksumDeviceTest extends ChecksumFixture {
     }
 
     @Test
+    void a_failed_write_is_repeated_until_it_succeeds_and_changes_only_an_unreadable_block() throws BlockException {
+        write(0, 1);
+        write(BLOCK_BYTES, 1);
+        image.unreadable = BLOCK_BYTES;
+        image.fullFrom = 0;
+        ByteBuffer both = ByteBuffer.allocate(2 * BLOCK_BYTES).put(block(2)).put(block(3));
+        assertFails(() -> device.write(0, both.flip(), WriteFlag.NONE));
+        assertFails(device::repeatFailedWrite);
+
+        image.fullFrom = Long.MAX_VALUE;
+        device.repeatFailedWrite();
+
+        image.unreadable = -1;
+        assertEquals(block(1), read(0));
+        assertEquals(block(3), read(BLOCK_BYTES));
+    }
+
+    @Test
+    void a_repeated_write_does_not_undo_a_later_one() throws BlockException {
+        image.fullFrom = 0;
+        assertFails(() -> write(0, 1));
+        image.fullFrom = Long.MAX_VALUE;
+        write(0, 2);
+        image.unreadable = 0;
+
+        assertFails(device::repeatFailedWrite);
+
+        image.unreadable = -1;
+        assertEquals(block(2), read(0));
+    }
+
+    @Test
+    void a_failed_flush_is_repeated_with_a_write() throws BlockException {
+        write(0, 1);
+        image.failsFlushes = true;
+        assertFails(device::flush);
+        image.failsFlushes = false;
+        image.fullFrom = 0;
+
+        assertFails(device::repeatFailedWrite);
+
+        image.fullFrom = Long.MAX_VALUE;
+        device.repeatFailedWrite();
+        assertEquals(block(1), read(0));
+    }
+
+    @Test
     void unmarked_writes_survive_a_crash() throws BlockException {
         device.setWritesUnmarked(true);
         write(0, 1);

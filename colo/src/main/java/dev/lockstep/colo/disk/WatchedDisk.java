@@ -155,7 +155,9 @@ public final class WatchedDisk {
 
     /// Repeats the last request that failed without changing the disk's content, and flushes. No other
     /// request is in flight.
-    public void test(BlockDevice disk) throws BlockException {
+    ///
+    /// @param imageTest repeats what has failed below the checksums, where this test must skip the bad blocks
+    public void test(BlockDevice disk, IoGuard.Io imageTest) throws BlockException {
         try {
             disk.flush();
         } catch (BlockException e) {
@@ -165,6 +167,7 @@ public final class WatchedDisk {
             }
             throw e;
         }
+        imageTest.run();
         Failure failure = lastFailure;
         long length = Math.min(failure.length(), disk.size() - failure.offset());
         // A write may have failed in any part of its range.

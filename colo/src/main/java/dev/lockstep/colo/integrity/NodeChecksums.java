@@ -118,7 +118,9 @@ public final class NodeChecksums implements AutoCloseable {
         disk = isEnabled ? new Gate(image) : image;
         if (isEnabled) {
             checkReaders();
-            open(!settings.isMember() && !hasMembers(stateFile.enrolment()), settings.isForcedPrimary() && settings.syncsFully());
+            open(
+                    !settings.isMember() && !hasMembers(stateFile.enrolment()),
+                    settings.isForcedPrimary() && settings.syncsFully());
             if (mayBeTampered && settings.isForcedPrimary()) {
                 acceptChanges();
             }
@@ -405,6 +407,14 @@ public final class NodeChecksums implements AutoCloseable {
         Open current = open;
         if (current != null) {
             current.device.acceptChanges();
+        }
+    }
+
+    /// See [ChecksumDevice#repeatFailedWrite].
+    public void repeatFailedWrite() throws BlockException {
+        Open current = open;
+        if (current != null) {
+            current.device.repeatFailedWrite();
         }
     }
 

@@ -275,7 +275,7 @@ final class DataPath implements AutoCloseable {
         Gate used = local;
         used.drain();
         try {
-            watch.test(rawDisk);
+            watch.test(rawDisk, checksums::repeatFailedWrite);
             if (isSecondary) {
                 nodes.readTables();
             }
@@ -297,7 +297,7 @@ final class DataPath implements AutoCloseable {
             boolean _ = watch.reportDamage(e);
             throw e;
         }
-        watch.test(rawDisk);
+        watch.test(rawDisk, checksums::repeatFailedWrite);
     }
 
     /// Restores the damaged images of a secondary. Those of a primary stay as they are, because its clients would read

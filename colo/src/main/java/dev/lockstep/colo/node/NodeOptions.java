@@ -513,6 +513,9 @@ public final class NodeOptions {
 
     NodeChecksums.Settings checksumSettings() {
         return new NodeChecksums.Settings(
-                state, !settings.members().self().isEmpty(), force && role.equals(Optional.of(Role.PRIMARY)), sync == SyncMode.FULL);
+                state,
+                !settings.members().self().isEmpty(),
+                force && role.equals(Optional.of(Role.PRIMARY)),
+                sync == SyncMode.FULL);
     }
 }

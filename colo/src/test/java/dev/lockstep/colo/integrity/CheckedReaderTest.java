@@ -53,8 +53,8 @@ class CheckedReaderTest {
         Path state = directory.resolve("state");
         nodes = new PairNodes(monitor.daemon(), "vm1", disks);
         stateFile = StateFiles.open(state, disks);
-        checksums =
-                new NodeChecksums(new NodeChecksums.Settings(state, true, false, false), nodes, stateFile, List::of, _ -> {});
+        checksums = new NodeChecksums(
+                new NodeChecksums.Settings(state, true, false, false), nodes, stateFile, List::of, _ -> {});
         checksums.start();
         checksums.disk().write(0, ByteBuffer.allocate(2 * BLOCK_BYTES).put(BLOCK_BYTES, (byte) 1), WriteFlag.NONE);
         checksums.device().orElseThrow().adopt(0, 2 * SIZE);

@@ -4,6 +4,7 @@ import static dev.lockstep.block.checksum.ChecksumFile.BLOCK_BYTES;
 import static dev.lockstep.block.intent.WriteIntentFile.REGION_BYTES;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -13,6 +14,8 @@ import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.checksum.Integrity;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
+import dev.lockstep.block.filter.fault.Fault;
+import dev.lockstep.block.filter.fault.Fault.Operation;
 import dev.lockstep.block.filter.fault.FaultDevice;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.intent.WriteIntentFile;
@@ -28,10 +31,10 @@ import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.machine.SyncMode;
 import dev.lockstep.colo.store.StateFile;
 import dev.lockstep.nbd.Address;
-import dev.lockstep.nbd.client.RemoteDevice;
-import dev.lockstep.nbd.client.RemoteOptions;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.Exports;
+import dev.lockstep.nbd.client.RemoteDevice;
+import dev.lockstep.nbd.client.RemoteOptions;
 import dev.lockstep.nbd.server.NbdServer;
 import java.io.IOException;
 import java.io.RandomAccessFile;
@@ -56,6 +59,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
 
 /// Tests the checksums of a pair with fixed roles, whose secondary cannot connect to its primary. A block's value is
@@ -555,8 +559,7 @@ class PairChecksumsTest {
 
         await().atMost(Duration.ofSeconds(30))
                 .during(Duration.ofSeconds(3))
-                .untilAsserted(() -> assertEquals(
-                        "failed", node(SECONDARY).status().toJson().path("disk").asText()));
+                .untilAsserted(() -> assertEquals("failed", diskState(SECONDARY)));
     }
 
     /// Puts each image behind a server, whose faults are in `drives`.
@@ -572,6 +575,40 @@ class PairChecksumsTest {
         }
         disks = host -> new Disks(
                 List.of(new Disks.Disk("", "nbd+unix:///?socket=" + directory.resolve(host + ".drive"), "raw")));
+    }
+
+    @Slow
+    @ParameterizedTest
+    @CsvSource({"primary, READ", "primary, WRITE", "primary, ZERO", "secondary, WRITE"})
+    void a_dead_disk_stays_failed_until_it_works(String host, Operation first) throws Exception {
+        serveDisks();
+        startPair(SyncMode.NONE);
+        write(PRIMARY, 0, 1);
+        awaitChecksums();
+
+        FaultDevice.Rule death = Objects.requireNonNull(drives.get(host))
+                .add(Fault.error(BlockException.Kind.IO).on(Operation.READ, Operation.WRITE, Operation.ZERO));
+        try (RemoteDevice client = open(PRIMARY)) {
+            switch (first) {
+                case READ -> client.read(0, ByteBuffer.allocate(BLOCK_BYTES));
+                case WRITE -> client.write(0, ByteBuffer.allocate(BLOCK_BYTES).put(0, (byte) 2), WriteFlag.NONE);
+                default -> client.zero(0, BLOCK_BYTES, WriteFlag.NONE);
+            }
+        } catch (BlockException e) {
+            assertEquals(PRIMARY, host, e::toString);
+        }
+
+        eventually(() -> assertEquals("failed", diskState(host)));
+        await().atMost(Duration.ofSeconds(30))
+                .failFast(() -> assertEquals("failed", diskState(host)))
+                .during(Duration.ofSeconds(3))
+                .until(() -> true);
+        death.remove();
+        eventually(() -> assertNotEquals("failed", diskState(host)));
+    }
+
+    private String diskState(String host) {
+        return node(host).status().toJson().path("disk").asText();
     }
 
     private void rollBack() throws Exception {
