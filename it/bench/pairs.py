@@ -258,7 +258,7 @@ class Lockstep(Pair):
         self.durable = durable
 
     def buffers(self, name):
-        return [] if self.mode == "sync" else ["--buffers", self.run / f"{name}.buffers"] + ["--durable"] * self.durable
+        return [] if self.mode == "sync" else ["--buffers", self.run / f"{name}.buffers"] + ["--no-durable"] * (not self.durable and self.program == LOCKSTEP) + ["--durable"] * self.durable
 
     def node(self, command, name, *options):
         process = self.spawn(

@@ -37,13 +37,13 @@ public record PairCommands(Supplier<Side> side) {
             @Argument("Whether this node is expected to be the primary.")
             boolean primary,
 
-            @Argument("With `enable` false, promotes a secondary from its last checkpoint.") @Nullable
+            @Argument("With `enable` false, promotes a secondary, in `colo` mode from its last checkpoint.") @Nullable
             Boolean failover) {}
 
     private record Failover(
             @Argument("`checkpoint` keeps the last checkpoint and the writes of this node's guest since then."
-                    + " `latest` keeps every write that the primary acknowledged. The default is `latest` in sync mode and"
-                    + " for a new disk, and otherwise `checkpoint`.")
+                    + " `latest` keeps every write that the primary acknowledged. The default is `latest`, unless a second"
+                    + " guest has run on this node or only its checkpoint is consistent.")
             @Nullable
             FailoverTo to,
 
@@ -134,7 +134,7 @@ public record PairCommands(Supplier<Side> side) {
                         _ -> side.get().checkpoint()),
                 Command.action(
                         "x-colo-lost-heartbeat",
-                        "Declares the peer lost. A secondary fails over to its last checkpoint; a primary continues without a replica.",
+                        "Declares the peer lost. A secondary fails over, in `colo` mode to its last checkpoint; a primary continues without a replica.",
                         Command.Nothing.class,
                         _ -> stop(side.get().status().role() == Role.PRIMARY, true)),
                 Command.query(
@@ -206,7 +206,7 @@ public record PairCommands(Supplier<Side> side) {
     }
 
     private JsonNode failover(Failover given) throws IOException, InterruptedException {
-        FailoverTo to = given.to() == null ? defaultTarget() : given.to();
+        FailoverTo to = given.to() == null ? side.get().defaultFailoverTarget() : given.to();
         ObjectNode outcome = Json.of(side.get().failover(to, given.force()));
         return given.to() == null ? outcome.put("to", LinkJson.label(to)) : outcome;
     }
@@ -319,10 +319,12 @@ public record PairCommands(Supplier<Side> side) {
         }
     }
 
-    private FailoverTo defaultTarget() {
+    /// Returns the target of QEMU's commands. In `colo` mode their VM manager has the guest's memory at the checkpoint,
+    /// even if that guest has not connected yet.
+    private FailoverTo managersTarget() {
         Status status = side.get().status();
-        boolean sync = status.health() != null && status.health().mode() == Mode.SYNC;
-        return sync || status.generation() == null ? FailoverTo.LATEST : FailoverTo.CHECKPOINT;
+        boolean colo = status.health() != null && status.health().mode() == Mode.COLO;
+        return colo && status.generation() != null ? FailoverTo.CHECKPOINT : side.get().defaultFailoverTarget();
     }
 
     private JsonNode runState() {
@@ -364,7 +366,7 @@ public record PairCommands(Supplier<Side> side) {
         if (primary) {
             side.get().goAlone();
         } else if (failover) {
-            side.get().failover(defaultTarget(), false);
+            side.get().failover(managersTarget(), false);
         } else {
             throw new QmpException(
                     "a secondary replicates until its primary leaves or it is promoted; pass 'failover': true, or quit it");

@@ -108,9 +108,15 @@ public interface Side extends AutoCloseable {
     long checkpoint() throws IOException, InterruptedException;
 
     /// Promotes a secondary without interrupting its guest. Returns when the promotion is durable and
-    /// the node serves; the buffers are committed in the background. Rejected on a primary and, unless
-    /// forced, if data could be lost.
+    /// the node serves. Durable buffers are committed in the background, and volatile ones before it returns.
+    /// Rejected on a primary and, unless forced, if data could be lost.
     FailoverOutcome failover(FailoverTo to, boolean force) throws IOException, InterruptedException;
+
+    /// Returns the target of `lockstep colo failover` without `--to`. It is the latest write, unless a second guest has
+    /// run on this node or only its checkpoint is consistent.
+    default FailoverTo defaultFailoverTarget() {
+        return FailoverTo.LATEST;
+    }
 
     /// Connects a degraded primary to a secondary and starts a resync while the guest runs. The
     /// previous peer receives only the out-of-sync blocks. Returns once the copy has begun.

@@ -25,7 +25,7 @@ import picocli.CommandLine.Spec;
             "",
             "Without an arbiter, you confirm with this command that the old primary is fenced and will not write again. The"
                     + " command returns when the promotion is durable. After a failover to the checkpoint, the buffers are"
-                    + " committed to the disk while the guest runs; `colo status` shows when that is complete.",
+                    + " committed to the disk while the guest runs. The command waits for that if they are in memory.",
             "",
             "Without --force it is rejected if the secondary is outdated or inconsistent, restarted during a session, or is"
                     + " still connected to its primary.",
@@ -38,7 +38,7 @@ import picocli.CommandLine.Spec;
             "Examples:",
             "  lockstep colo promote vm1",
             "  lockstep colo failover vm1",
-            "  lockstep colo failover --to latest --monitor 127.0.0.1:4444"
+            "  lockstep colo failover --to checkpoint --monitor 127.0.0.1:4444"
         })
 final class FailoverCommand implements Callable<Integer> {
     @Spec
@@ -52,9 +52,10 @@ final class FailoverCommand implements Callable<Integer> {
             names = "--to",
             paramLabel = "checkpoint|latest",
             description =
-                    "latest (the default in sync mode): keep every write that the primary acknowledged; needs --force"
-                            + " if this node's guest has written since the checkpoint. checkpoint (the default in the other modes):"
-                            + " keep the last checkpoint and this node's guest's writes, and drop the primary's later writes.")
+                    "latest: keep every write that the primary acknowledged; needs --force if this node's guest has"
+                            + " written since the checkpoint. checkpoint: keep the last checkpoint and this node's guest's writes,"
+                            + " and drop the primary's later writes. Default: latest, unless a second guest has run on this node"
+                            + " or only its checkpoint is consistent.")
     private @Nullable FailoverTo to;
 
     @Option(names = "--force", description = "Promote the node even if data may be lost.")

@@ -64,7 +64,7 @@ final class ReplicaOptions {
             description =
                     "The same on both nodes. sync: a synchronous mirror. checkpoint: the secondary can also roll back"
                             + " to the last checkpoint. colo: a second guest runs on the secondary, and a VM manager takes the"
-                            + " checkpoints. Default: checkpoint with --checkpoint-every, otherwise colo with --buffers, otherwise sync.")
+                            + " checkpoints. Default: checkpoint with --checkpoint-every, otherwise sync.")
     private @Nullable Mode mode;
 
     @Option(

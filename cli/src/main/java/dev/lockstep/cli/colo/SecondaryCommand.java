@@ -26,9 +26,9 @@ import picocli.CommandLine.Spec;
         },
         footer = {
             "",
-            "With --durable the checkpoint survives a restart, with the writes that this node's",
-            "guest has flushed since. Otherwise a restart during a session loses it, and only",
-            "--force promotes the node.",
+            "With --buffers DIR the checkpoint survives a restart, with the writes that this node's",
+            "guest has flushed since. With --buffers ram a restart during a session loses it, and",
+            "only --force promotes the node.",
             "",
             "To stop both nodes without a later resync, stop the primary first, or both within",
             "5 seconds. A secondary that is stopped waits that long for its primary.",

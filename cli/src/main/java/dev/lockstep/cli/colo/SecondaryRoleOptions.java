@@ -1,5 +1,6 @@
 package dev.lockstep.cli.colo;
 
+import java.util.Objects;
 import dev.lockstep.cli.common.Converters;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.colo.SecondaryOptions.Buffers;
@@ -33,10 +34,11 @@ final class SecondaryRoleOptions {
 
     @Option(
             names = "--durable",
+            negatable = true,
             description =
-                    "Sync each before-image to the --buffers directory before the disk is overwritten, so that the"
-                            + " checkpoint survives a crash or a power cut.")
-    private boolean durable;
+                    "Buffers in a directory are durable by default: the checkpoint survives a crash or a power cut."
+                            + " With --no-durable they are not synced, and end with the process.")
+    private @Nullable Boolean durable;
 
     @Option(
             names = "--buffer-limit",
@@ -80,8 +82,8 @@ final class SecondaryRoleOptions {
         Optional.ofNullable(listen).map(Address::absolute).ifPresent(builder::listen);
         builder.keepDiverged(keepDiverged).hookTimeout(hookTimeout);
         if (buffers != null) {
-            builder.buffers(Buffers.parse(buffers, durable));
-        } else if (durable) {
+            builder.buffers(Buffers.parse(buffers, Objects.requireNonNullElse(durable, !buffers.equals(Buffers.RAM))));
+        } else if (Boolean.TRUE.equals(durable)) {
             throw new UsageError("--durable needs --buffers DIR");
         }
         Optional.ofNullable(bufferLimit).map(Converters.Bytes::count).ifPresent(builder::bufferLimit);

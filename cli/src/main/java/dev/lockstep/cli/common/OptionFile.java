@@ -252,8 +252,8 @@ public final class OptionFile {
         if (value.isEmpty() && (!flag || parts.group("sign") != null)) {
             throw error(line, "%s has no value".formatted(name));
         }
-        if (!isRepeat(line, option, flag ? on.toString() : value) && on) {
-            String whole = flag ? name : name + "=" + value;
+        if (!isRepeat(line, option, flag ? on.toString() : value) && (on || option.negatable())) {
+            String whole = flag && on ? name : name + "=" + (flag ? on : value);
             options.add(whole);
             lines.put(whole, line);
         }

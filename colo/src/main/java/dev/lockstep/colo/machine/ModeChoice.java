@@ -8,7 +8,7 @@ public record ModeChoice(Mode mode, Source source) {
     public enum Source {
         /// `--mode` was given.
         EXPLICIT,
-        /// It follows from `--buffers` and `--checkpoint-every`.
+        /// It is the default, or follows from `--checkpoint-every`. In earlier releases, `--buffers` implied `colo`.
         INFERRED,
         /// No option implies a mode. The node is a primary and adopts the mode of its secondary.
         PEER

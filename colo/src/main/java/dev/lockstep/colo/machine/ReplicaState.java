@@ -223,11 +223,15 @@ public interface ReplicaState {
         return Optional.empty();
     }
 
-    /// Returns where a failover goes that no operator ordered.
-    ///
-    /// A `colo` mode that was only inferred may belong to a pair without a VM manager. It goes back to
-    /// the checkpoint only for a guest whose memory is there.
+    /// Returns where a failover goes that no operator ordered. It goes back to the checkpoint only for a second guest,
+    /// whose memory is there.
     default FailoverTo automaticTarget() {
+        return FailoverTo.LATEST;
+    }
+
+    /// Returns where a failover goes whose order names no target. It differs from [#automaticTarget] only where no
+    /// failover is automatic: after an interrupted resync, and when a commit is repeated.
+    default FailoverTo defaultTarget() {
         return FailoverTo.LATEST;
     }
 }

@@ -53,6 +53,11 @@ public abstract class DelegatingSide implements Side {
     }
 
     @Override
+    public FailoverTo defaultFailoverTarget() {
+        return node.defaultFailoverTarget();
+    }
+
+    @Override
     public void resync(NbdUri secondary, Address secondaryMonitor, boolean force)
             throws IOException, InterruptedException {
         node.resync(secondary, secondaryMonitor, force);

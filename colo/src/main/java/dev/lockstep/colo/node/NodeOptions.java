@@ -164,7 +164,7 @@ public final class NodeOptions {
         } else if (listen == null) {
             mode = new ModeChoice(Mode.COLO, ModeChoice.Source.PEER);
         } else {
-            mode = new ModeChoice(given.buffers == null ? Mode.SYNC : Mode.COLO, ModeChoice.Source.INFERRED);
+            mode = new ModeChoice(given.defaultMode, ModeChoice.Source.INFERRED);
         }
         Settings.Buffers kind = given.buffers == null
                 ? Settings.Buffers.NONE
@@ -190,6 +190,7 @@ public final class NodeOptions {
         private final Map<Role, String> hooks = new EnumMap<>(Role.class);
         private Optional<Role> role = Optional.empty();
         private @Nullable Mode mode;
+        private Mode defaultMode = Mode.SYNC;
         private @Nullable Address export;
         private @Nullable Address monitor;
         private @Nullable Address listen;
@@ -246,7 +247,7 @@ public final class NodeOptions {
             return this;
         }
 
-        /// Sets the mode. By default it follows from the buffers and the checkpoint options.
+        /// Sets the mode. The default is `CHECKPOINT` if the node takes checkpoints by itself, and otherwise `SYNC`.
         public Builder mode(Mode mode) {
             this.mode = mode;
             return this;
@@ -267,6 +268,14 @@ public final class NodeOptions {
         /// Sets the address that receives replicated and forwarded requests. Required unless the role is primary.
         public Builder listen(Address listen) {
             this.listen = listen;
+            return this;
+        }
+
+        /// Sets the mode of a node that has no [#mode] and takes no checkpoints by itself.
+        ///
+        /// @hidden
+        public Builder defaultMode(Mode mode) {
+            defaultMode = mode;
             return this;
         }
 

@@ -235,6 +235,11 @@ public final class ReplicaNode implements Side, MemberNode {
     }
 
     @Override
+    public FailoverTo defaultFailoverTarget() {
+        return actor.node().defaultTarget();
+    }
+
+    @Override
     public void resync(NbdUri secondary, Address secondaryMonitor, boolean force)
             throws IOException, InterruptedException {
         resyncs.resync(secondary, secondaryMonitor, force);

@@ -57,7 +57,7 @@ public final class SupervisedNode {
     /// Promotes the node, to the checkpoint if a standby guest can continue from there.
     public void failover(boolean force) throws IOException, InterruptedException {
         resize.fitToPeers(force);
-        actor.order(new Order.Failover(actor.node().automaticTarget(), force));
+        actor.order(new Order.Failover(actor.node().defaultTarget(), force));
     }
 
     /// Submits an order without waiting for its outcome.

@@ -1,5 +1,6 @@
 package dev.lockstep.colo.secondary;
 
+import dev.lockstep.colo.machine.Mode;
 import dev.lockstep.colo.SecondaryOptions;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.node.DelegatingSide;
@@ -36,6 +37,7 @@ public final class SecondaryNode extends DelegatingSide {
 
     static NodeOptions.Builder builder(SecondaryOptions options) {
         NodeOptions.Builder builder = NodeOptions.builder(options.name(), options.disks())
+                .defaultMode(Mode.COLO)
                 .buffers(options.buffers())
                 .bufferLimit(options.bufferLimitBytes())
                 .listen(options.listen())

@@ -106,7 +106,7 @@ final class PairAdvice {
 
     /// Returns the advice on promoting a secondary whose primary does not return.
     private static Advice failover(PairState node, String waiting) {
-        FailoverTo to = node.automaticTarget();
+        FailoverTo to = node.defaultTarget();
         if (node.diskState() == DiskState.INCONSISTENT
                 || Promotion.dataObstacle(node, to).isPresent()) {
             // A checkpoint is consistent, whereas the disk itself may not be.

@@ -1,5 +1,6 @@
 package dev.lockstep.colo.machine.pair;
 
+import dev.lockstep.colo.machine.DiskState;
 import dev.lockstep.colo.machine.Acknowledgement;
 import dev.lockstep.colo.machine.Advice;
 import dev.lockstep.colo.machine.BufferUse;
@@ -291,7 +292,12 @@ public final class PairState extends NodeState {
         if (settings.supervised()) {
             return standby == Standby.READY ? FailoverTo.CHECKPOINT : FailoverTo.LATEST;
         }
-        boolean managed = mode == Mode.COLO && settings.mode().source() == ModeChoice.Source.EXPLICIT;
-        return managed || guestWrote || (mode == Mode.COLO && hadGuest) ? FailoverTo.CHECKPOINT : FailoverTo.LATEST;
+        return guestWrote || (hadGuest && runsGuestsAhead()) ? FailoverTo.CHECKPOINT : FailoverTo.LATEST;
+    }
+
+    @Override
+    public FailoverTo defaultTarget() {
+        boolean onlyCheckpointIsConsistent = diskState() == DiskState.INCONSISTENT && hasCheckpoint();
+        return state == State.FAILING_OVER || onlyCheckpointIsConsistent ? FailoverTo.CHECKPOINT : automaticTarget();
     }
 }

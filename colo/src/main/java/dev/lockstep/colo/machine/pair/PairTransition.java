@@ -66,7 +66,7 @@ public final class PairTransition extends Transition<PairState> {
             LossMarking.resumeAlone(this);
         }
         if (node.state == State.FAILING_OVER) {
-            Promotion.commit(this);
+            Promotion.commit(this, Requester.SELF);
             ready();
         } else {
             // A crash may have come between the record and the release of the buffers.

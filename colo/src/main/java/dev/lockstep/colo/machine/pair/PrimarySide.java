@@ -171,7 +171,7 @@ final class PrimarySide {
         } else if (!t.node.isIdle()) {
             return;
         } else if (t.node.state == State.FAILING_OVER) {
-            Promotion.commit(t);
+            Promotion.commit(t, Requester.SELF);
         } else if (t.node.state == State.RUNNING) {
             Checkpoint.beginIfDue(t);
         } else if (mayRejoin(t)) {
@@ -306,10 +306,7 @@ final class PrimarySide {
         }
         switch (command.order()) {
             case Order.Checkpoint _ -> Checkpoint.order(t, requester);
-            case Order.Failover _ -> {
-                t.accept(requester);
-                Promotion.commit(t);
-            }
+            case Order.Failover _ -> Promotion.commit(t, requester);
             case Order.GoAlone _ -> goAlone(t, requester);
             case Order.Resync(boolean force) -> resync(t, requester, force);
             case Order.Switchover order -> Leaving.switchOver(t, requester, order);

@@ -131,9 +131,16 @@ public final class Promotion {
     }
 
     /// Begins, or begins again, to commit the buffers of a failover whose record is stored.
-    static void commit(PairTransition t) {
+    ///
+    /// A crash before the end loses volatile buffers, so an operator then gets the answer only at the end. A peer that
+    /// hands over would time out.
+    static void commit(PairTransition t, Requester requester) {
+        boolean waits = t.settings.volatileBuffers() && requester instanceof Requester.Operator;
+        if (!waits) {
+            t.accept(requester);
+        }
         Plan plan = new Plan(FailoverTo.CHECKPOINT, Trigger.OPERATOR, false, true);
-        t.node.operation = new Promoting(Stage.COMMITTING, t.start(Action.Commit::new), Requester.SELF, plan);
+        t.node.operation = new Promoting(Stage.COMMITTING, t.start(Action.Commit::new), waits ? requester : Requester.SELF, plan);
     }
 
     /// Advances a promotion, and returns whether the event belonged to it.
@@ -165,6 +172,7 @@ public final class Promotion {
             case SETTLING -> {
                 t.act(new Action.DropBuffers());
                 t.node.error = Optional.empty();
+                t.accept(operation.requester());
                 serveAlone(t, "buffers committed");
             }
         }
@@ -252,11 +260,13 @@ public final class Promotion {
                 plan.to() == FailoverTo.CHECKPOINT ? "failover to the checkpoint" : "failover to the latest write";
         plan.trigger().promote(t, target);
 
-        t.accept(operation.requester());
         if (plan.to() == FailoverTo.CHECKPOINT) {
             t.become(State.FAILING_OVER, target);
-            commit(t);
-        } else if (plan.trigger() == Trigger.SWITCHOVER) {
+            commit(t, operation.requester());
+            return;
+        }
+        t.accept(operation.requester());
+        if (plan.trigger() == Trigger.SWITCHOVER) {
             t.act(new Action.DropBuffers());
             t.act(new Action.ShutGuest());
             Joining.begin(t, PairOperation.Joining.Purpose.TAKEOVER, Requester.SELF, SyncMode.NONE);
@@ -279,7 +289,8 @@ public final class Promotion {
             unclaimed(t, operation, failed);
         } else if (operation.stage() == Stage.COMMITTING) {
             t.warnOnce("failover: " + failed.reason());
-            t.idle();
+            t.abort("this node is the primary now, but cannot commit its buffers to the disk: " + failed.reason()
+                    + ". It retries. Remove the cause, and do not stop the node before its state is degraded");
         } else {
             t.report("failover: " + failed.reason());
             t.act(new Action.OpenGuest());
