@@ -25,6 +25,7 @@ public final class UnixSocket implements Channel {
 
     private static final int SOCK_STREAM = 1;
     private static final int SCM_RIGHTS = 1;
+    private static final int SO_PEERCRED = 17;
     private static final int MSG_DONTWAIT = 0x40;
     private static final int MSG_NOSIGNAL = 0x4000;
     private static final int MSG_CMSG_CLOEXEC = 0x40000000;
@@ -131,6 +132,17 @@ public final class UnixSocket implements Channel {
     /// Writes a short message, unless the connection has ended or the write would block.
     public void offer(ByteBuffer source) {
         long _ = send(source, MSG_DONTWAIT);
+    }
+
+    /// Returns the ID of the process that has connected, or 0 if it is unknown, as from another PID namespace.
+    public int peerProcessId() {
+        try (Arena arena = Arena.ofConfined()) {
+            // `struct ucred` begins with the process ID.
+            MemorySegment id = arena.allocate(JAVA_INT);
+            MemorySegment length = arena.allocateFrom(JAVA_INT, Integer.BYTES);
+            long _ = Syscall.ofInt("getsockopt").call(socket.number(), SOL_SOCKET, SO_PEERCRED, id.address(), length.address(), 0);
+            return id.get(JAVA_INT, 0);
+        }
     }
 
     /// Whether the peer has closed its socket, rather than only its sending side. It does not block.

@@ -67,7 +67,7 @@ public interface Exports {
         void close();
     }
 
-    /// The other end of a [Session]'s connection. Thread-safe.
+    /// The other end of a connection. Thread-safe.
     ///
     /// @hidden
     interface Peer {
@@ -125,6 +125,14 @@ public interface Exports {
     /// @hidden
     default Attachment attach(Export export, Runnable hangUp) {
         return new Attachment(export.root(), () -> {});
+    }
+
+    /// Attaches a connection whose other end is known. Exports that do not depend on it override
+    /// [#attach(Export, Runnable)] instead.
+    ///
+    /// @hidden
+    default Attachment attach(Export export, Runnable hangUp, Peer peer) {
+        return attach(export, hangUp);
     }
 
     /// Returns the site of the image that an export serves at present, or null if it offers none. The sites of one

@@ -16,7 +16,7 @@ import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /// The connections of one host that own the volume together. Once the group has lost ownership, their
-/// writes fail for as long as they stay connected.
+/// writes fail for as long as they stay connected, and on the later connections of its [WriterProcesses].
 final class ClientGroup {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
     static final String REVOKED =
@@ -26,7 +26,7 @@ final class ClientGroup {
     private record Channel(Route route, Route.Writer writer) {}
 
     private final Supplier<String> host;
-    private final Nonce id = Actor.nonce();
+    private final Nonce id;
 
     /// Lets one thread at a time open a channel, because each new channel fences the one before.
     private final Semaphore opening = new Semaphore(1);
@@ -38,8 +38,26 @@ final class ClientGroup {
     /// The term in which the group became the owner; 0 before that.
     private volatile long term;
 
+    /// Whether a primary has confirmed the term to this process.
+    private volatile boolean confirmed;
+
     ClientGroup(Supplier<String> host) {
+        this(host, Actor.nonce(), 0);
+    }
+
+    /// Restores a group of an earlier process.
+    ClientGroup(Supplier<String> host, Nonce id, long term) {
         this.host = host;
+        this.id = id;
+        this.term = term;
+    }
+
+    Nonce id() {
+        return id;
+    }
+
+    long term() {
+        return term;
     }
 
     boolean isRevoked() {
@@ -47,7 +65,7 @@ final class ClientGroup {
     }
 
     boolean isOwner() {
-        return term > 0 && !revoked.get();
+        return confirmed && !revoked.get();
     }
 
     /// Takes note of the primary's owner, and returns whether this group owns the volume. A fenced group does not,
@@ -109,6 +127,7 @@ final class ClientGroup {
         try {
             Route.Writer writer = route.openWriter(host.get(), id, term);
             term = writer.term();
+            confirmed = true;
             channel.set(new Channel(route, writer));
             return writer;
         } catch (BlockException e) {

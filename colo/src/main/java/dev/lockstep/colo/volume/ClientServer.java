@@ -1,5 +1,6 @@
 package dev.lockstep.colo.volume;
 
+import java.nio.file.Path;
 import dev.lockstep.block.clientlib.Answer;
 import dev.lockstep.export.vhost.VhostUserServer;
 import dev.lockstep.nbd.Address;
@@ -26,7 +27,7 @@ public final class ClientServer implements Exports {
     @FunctionalInterface
     interface Sessions {
         /// Returns the device for a new connection to an export. It is closed when the connection has ended.
-        VolumeClient open(Export export);
+        VolumeClient open(Export export, WriterProcesses.Origin origin);
     }
 
     private final String volume;
@@ -42,6 +43,7 @@ public final class ClientServer implements Exports {
 
     private volatile Exports offered = Exports.of();
     private volatile @Nullable Sessions sessions;
+    private volatile boolean hasHungUp;
 
     /// Adds a volume without exports to a server.
     ///
@@ -78,6 +80,15 @@ public final class ClientServer implements Exports {
 
     boolean isReadOnly() {
         return readOnly;
+    }
+
+    boolean hasHungUp() {
+        return hasHungUp;
+    }
+
+    @Nullable
+    Path writersFile() {
+        return server.writersFile(volume);
     }
 
     public void listen() throws IOException {
@@ -130,6 +141,15 @@ public final class ClientServer implements Exports {
 
     @Override
     public Attachment attach(Export export, Runnable disconnect) {
+        return attach(export, disconnect, WriterProcesses.Origin.UNKNOWN);
+    }
+
+    @Override
+    public Attachment attach(Export export, Runnable disconnect, Peer peer) {
+        return attach(export, disconnect, new WriterProcesses.Origin(peer::process, peer::hasDisconnectedCleanly));
+    }
+
+    Attachment attach(Export export, Runnable disconnect, WriterProcesses.Origin origin) {
         connections.put(disconnect, export);
         // The refusal may have begun, and the connections may have been closed, since the name was resolved.
         if (refusal.get().isPresent()) {
@@ -139,7 +159,7 @@ public final class ClientServer implements Exports {
         if (current == null) {
             return new Attachment(export.root(), () -> connections.remove(disconnect));
         }
-        VolumeClient client = current.open(export);
+        VolumeClient client = current.open(export, origin);
         return new Attachment(ReadOnlyExports.gate(export, client), () -> {
             connections.remove(disconnect);
             client.close();
@@ -148,6 +168,7 @@ public final class ClientServer implements Exports {
 
     /// Refuses new clients, and disconnects the present ones. Their requests go unanswered.
     void hangUp() {
+        hasHungUp = true;
         devices.forEach(VhostUserServer::hangUp);
         server.hangUp(volume);
     }

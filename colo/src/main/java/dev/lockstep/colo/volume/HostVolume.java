@@ -235,10 +235,10 @@ public final class HostVolume implements ServedVolume {
     /// that arrives too early waits briefly, and is then disconnected.
     public void serveVhostUser(String disk, String serial, Path socket) throws IOException {
         clients.add(VhostUserServer.listen(
-                socket, () -> openSession(disk), new DeviceOptions(serial, SECTOR_BYTES, DeviceOptions.QUEUES_MAX)));
+                socket, process -> openSession(disk, process), new DeviceOptions(serial, SECTOR_BYTES, DeviceOptions.QUEUES_MAX)));
     }
 
-    private VolumeSession openSession(String disk) throws BlockException {
+    private VolumeSession openSession(String disk, int processId) throws BlockException {
         if (clients.list().isEmpty()) {
             forwarder.pollSoon();
             try {
@@ -247,7 +247,7 @@ public final class HostVolume implements ServedVolume {
                 Thread.currentThread().interrupt();
             }
         }
-        return new VolumeSession(volume, clients, disk, () -> replica.survivesKill());
+        return new VolumeSession(volume, clients, disk, processId, () -> replica.survivesKill());
     }
 
     /// Forwards all requests from now on.
@@ -314,7 +314,7 @@ public final class HostVolume implements ServedVolume {
 
     private List<VolumeClient> connectToDisks() {
         return clients.list().stream()
-                .map(export -> ((VolumeClient) export.root().device()).forConnection())
+                .map(export -> ((VolumeClient) export.root().device()).forConnection(WriterProcesses.Origin.UNKNOWN))
                 .toList();
     }
 

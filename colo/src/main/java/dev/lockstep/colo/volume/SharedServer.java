@@ -1,5 +1,7 @@
 package dev.lockstep.colo.volume;
 
+import org.jspecify.annotations.Nullable;
+import java.nio.file.Path;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Export;
@@ -94,13 +96,13 @@ public final class SharedServer {
         }
 
         @Override
-        public Attachment attach(Export export, Runnable hangUp) {
+        public Attachment attach(Export export, Runnable hangUp, Peer peer) {
             Exports volume = volumes.getOrDefault(key(export.name()), others);
             if (volume.equals(others) && volume.resolve(export.name()) instanceof Refused) {
                 hangUp.run();
                 return Exports.super.attach(export, hangUp);
             }
-            return volume.attach(export, hangUp);
+            return volume.attach(export, hangUp, peer);
         }
     }
 
@@ -123,6 +125,12 @@ public final class SharedServer {
     public NbdUri uri(String export) {
         Address bound = address;
         return new NbdUri(bound, export, tls.uri(bound));
+    }
+
+    /// Returns the file of a volume's [WriterProcesses], beside the socket; null for a TCP address.
+    @Nullable
+    Path writersFile(String volume) {
+        return address instanceof Address.Unix(Path socket) ? Path.of(socket + "." + volume + ".writers") : null;
     }
 
     public NbdServer server() {

@@ -97,6 +97,7 @@ public final class Volume implements AutoCloseable {
     private volatile boolean closed;
     final Supervision supervision = new Supervision();
     final FailureHold failureHold = new FailureHold();
+    final WriterProcesses writers;
 
     /// @param host the member name of this host; empty if it has none
     /// @param timeoutNanos how long a request waits for a route
@@ -113,6 +114,8 @@ public final class Volume implements AutoCloseable {
         this.timeoutNanos = timeoutNanos;
         this.waitingFor = waitingFor;
         this.exportsChanged = exportsChanged;
+        writers = new WriterProcesses(server.writersFile(), this::host);
+        group = writers.newestGroup();
     }
 
     /// Returns the member name of this host; empty if it has none.
@@ -186,7 +189,7 @@ public final class Volume implements AutoCloseable {
     }
 
     private Export export(int disk) {
-        Export fresh = new Export(disks.get(disk).name(), new VolumeClient(this, disk, disks.get(disk)));
+        Export fresh = new Export(disks.get(disk).name(), new VolumeClient(this, disk, disks.get(disk), WriterProcesses.Origin.UNKNOWN));
         return server.list().stream()
                 .filter(old -> old.name().equals(fresh.name()))
                 .findFirst()
@@ -195,8 +198,8 @@ public final class Volume implements AutoCloseable {
                 .orElse(fresh);
     }
 
-    private VolumeClient connect(Export export) {
-        VolumeClient client = ((VolumeClient) export.root().device()).forConnection();
+    private VolumeClient connect(Export export, WriterProcesses.Origin origin) {
+        VolumeClient client = ((VolumeClient) export.root().device()).forConnection(origin);
         clients.add(client);
         if (clients.size() == 1) {
             waitListener.run();
@@ -206,6 +209,11 @@ public final class Volume implements AutoCloseable {
 
     void disconnected(VolumeClient client) {
         clients.remove(client);
+    }
+
+    /// Whether a process has a connection on which it has written.
+    boolean isUsedBy(WriterProcesses.Client process) {
+        return clients.stream().anyMatch(client -> client.belongsTo(process));
     }
 
     /// Sends requests along a route from now on.

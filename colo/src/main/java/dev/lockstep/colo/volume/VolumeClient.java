@@ -1,5 +1,6 @@
 package dev.lockstep.colo.volume;
 
+import java.util.Optional;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
@@ -35,6 +36,16 @@ final class VolumeClient implements BlockDevice {
     /// open while a group of its host owned the volume.
     private final AtomicReference<@Nullable ClientGroup> group = new AtomicReference<>();
 
+    private final WriterProcesses.Origin origin;
+
+    /// The process of this connection, if it is known. Set by the first write, before `isIdentified`.
+    private volatile Optional<WriterProcesses.Client> process = Optional.empty();
+
+    private volatile boolean isIdentified;
+
+    /// Whether a write has been admitted, so that the process is bound to its group if it needs to be.
+    private volatile boolean hasWritten;
+
     /// Whether a request has completed.
     private volatile boolean usedDisk;
 
@@ -43,7 +54,8 @@ final class VolumeClient implements BlockDevice {
     /// If false, a request without a route fails with the kind `GONE`.
     volatile boolean waitsForRoute = true;
 
-    VolumeClient(Volume volume, int disk, VolumeDisk.Description described) {
+    VolumeClient(Volume volume, int disk, VolumeDisk.Description described, WriterProcesses.Origin origin) {
+        this.origin = origin;
         this.volume = volume;
         this.disk = disk;
         this.described = described;
@@ -55,8 +67,8 @@ final class VolumeClient implements BlockDevice {
     }
 
     /// Returns the device for a new connection to the same disk.
-    VolumeClient forConnection() {
-        return new VolumeClient(volume, disk, described);
+    VolumeClient forConnection(WriterProcesses.Origin from) {
+        return new VolumeClient(volume, disk, described, from);
     }
 
     int disk() {
@@ -91,18 +103,38 @@ final class VolumeClient implements BlockDevice {
     ///
     /// @throws BlockException with the kind `DENIED` if another host has taken the volume from this connection
     BlockDevice writer(Route route) throws BlockException {
+        if (!isIdentified) {
+            identify();
+        }
         if (group.get() == null) {
             join(route);
         }
         ClientGroup member = Objects.requireNonNull(group.get());
         try {
-            return member.writer(route, disk);
+            BlockDevice device = member.writer(route, disk);
+            if (!hasWritten) {
+                process.ifPresent(it -> volume.writers.beginWriting(it, member));
+                hasWritten = true;
+            }
+            return device;
         } catch (BlockException e) {
             if (e.kind() == Kind.DENIED) {
                 member.reportRevoked(description());
             }
             throw e;
         }
+    }
+
+    /// Returns a process that has reconnected to its group. A supervisor fences its clients itself, and one of its
+    /// processes may use the volume many times.
+    private void identify() {
+        process = volume.supervision.isActive() ? Optional.empty() : WriterProcesses.Client.of(origin);
+        process.flatMap(volume.writers::groupOf).ifPresent(group::set);
+        isIdentified = true;
+    }
+
+    boolean belongsTo(WriterProcesses.Client other) {
+        return process.equals(Optional.of(other));
     }
 
     /// Joins the host's group after the primary has confirmed that it is the owner. A group that has lost
@@ -247,7 +279,7 @@ final class VolumeClient implements BlockDevice {
     @Override
     public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
         Volume.Binding local = inlineBinding();
-        ClientGroup member = group.get();
+        ClientGroup member = hasWritten ? group.get() : null;
         BlockDevice device = local == null || member == null ? null : member.openWriter(local.route(), disk);
         if (local == null
                 || device == null
@@ -324,17 +356,45 @@ final class VolumeClient implements BlockDevice {
         try (var _ = writeOrder.exclusive(write.offset(), write.length())) {
             // Zeroes and discards transfer no data. A guest trims gigabytes in one request.
             volume.throttle().await(true, write.data() == null ? 0 : write.length());
+            // A client on another host outlives a crash of the primary, so its writes must stay verifiable.
+            boolean isForwarded = volume.localBinding() == null;
+            if (isForwarded && !unflushed.hasRoomFor(write)) {
+                flushWrites();
+            }
             execute(true, (device, route) -> {
                 int[] checksums = unflushed.begin(write);
                 sender.send(device);
                 return unflushed.complete(write, checksums, route);
             });
+            if (isForwarded && unflushed.hasUnverifiableWrites()) {
+                flushWrites();
+            }
         }
+    }
+
+    /// Flushes the unflushed writes, if there are any. The client has not asked, so its [CommitPattern] is unchanged.
+    private void flushWrites() throws BlockException {
+        execute(false, (device, route) -> {
+            long covered = unflushed.beginFlush();
+            if (!unflushed.isEmpty()) {
+                device.flush();
+            }
+            return unflushed.completeFlush(covered, route);
+        });
     }
 
     @Override
     public void close() {
         closed = true;
         volume.disconnected(this);
+        ClientGroup member = group.get();
+        if (process.isEmpty() || member == null) {
+            return;
+        }
+        if (!origin.hasClosedCleanly().getAsBoolean()) {
+            volume.writers.connectionBroke(process.get(), member);
+        } else if (!volume.isUsedBy(process.get())) {
+            volume.writers.release(process.get());
+        }
     }
 }

@@ -27,14 +27,20 @@ final class VolumeSession implements DiskSession {
     private final ClientServer server;
     private final String disk;
     private final BooleanSupplier survivesKill;
+    private final WriterProcesses.Origin origin;
+
+    /// Whether the front end has ended the session. Its socket is local, so only this node's stop can break it.
+    private volatile boolean closedByFrontEnd;
 
     /// Guards changes of `connection`.
     private final ReentrantLock lock = new ReentrantLock();
 
     private volatile @Nullable Connection connection;
 
+    /// @param processId the front end's; 0 if it is unknown
     /// @param survivesKill whether this host's disks keep their unflushed writes when the process is killed
-    VolumeSession(Volume volume, ClientServer server, String disk, BooleanSupplier survivesKill) throws BlockException {
+    VolumeSession(Volume volume, ClientServer server, String disk, int processId, BooleanSupplier survivesKill) throws BlockException {
+        origin = new WriterProcesses.Origin(() -> ProcessHandle.of(processId).orElse(null), () -> closedByFrontEnd);
         this.volume = volume;
         this.server = server;
         this.disk = disk;
@@ -51,7 +57,7 @@ final class VolumeSession implements DiskSession {
 
         Connection(Export export) {
             this.export = export;
-            attachment = server.attach(export, () -> ended = true);
+            attachment = server.attach(export, () -> ended = true, origin);
         }
 
         VolumeClient client() {
@@ -234,6 +240,7 @@ final class VolumeSession implements DiskSession {
 
     @Override
     public void close() {
+        closedByFrontEnd = !server.hasHungUp();
         Objects.requireNonNull(connection).attachment.detach().run();
     }
 }

@@ -16,7 +16,9 @@ import org.jspecify.annotations.Nullable;
 /// A relay's process identifies nobody: it may carry several clients, and a client's next connection may come from
 /// another process. A relay has a second socket, to its client, so a process with several counts only if it is a
 /// known client.
-final class ClientProcess {
+///
+/// @hidden
+public final class ClientProcess {
     private ClientProcess() {}
 
     /// Returns the process that is a connection's client, or null if it is unknown or may be a relay. It may block.
@@ -27,17 +29,23 @@ final class ClientProcess {
         }
         Path directory = Path.of("/proc/" + process.pid());
         try {
-            return FileCalls.call(() -> isKnownClient(directory) || countSockets(directory) == 1) ? process : null;
+            return isKnownClient(process) || FileCalls.call(() -> countSockets(directory)) == 1 ? process : null;
         } catch (IOException | DirectoryIteratorException _) {
             // The process has ended, or belongs to another user.
             return null;
         }
     }
 
-    /// QEMU reconnects, and fio never disconnects cleanly. Reads the command line, because QEMU's `-name process=`
-    /// replaces the process's name.
-    private static boolean isKnownClient(Path process) throws IOException {
-        String commandLine = new String(Files.readAllBytes(process.resolve("cmdline")), UTF_8);
+    /// Returns whether a process is QEMU, which reconnects, or fio, which never disconnects cleanly. It may block.
+    public static boolean isKnownClient(ProcessHandle process) {
+        String commandLine;
+        try {
+            // QEMU's `-name process=` replaces the process's name.
+            Path file = Path.of("/proc/" + process.pid(), "cmdline");
+            commandLine = new String(FileCalls.call(() -> Files.readAllBytes(file)), UTF_8);
+        } catch (IOException _) {
+            return false;
+        }
         String program = commandLine.split("\0", 2)[0];
         String name = program.substring(program.lastIndexOf('/') + 1);
         return name.startsWith("qemu") || name.equals("kvm") || name.equals("fio");

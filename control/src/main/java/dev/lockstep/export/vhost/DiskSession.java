@@ -16,7 +16,9 @@ public interface DiskSession extends AutoCloseable {
     @FunctionalInterface
     interface Source {
         /// Opens a session. May wait until the disk is known.
-        DiskSession open() throws BlockException;
+        ///
+        /// @param processId the front end's; 0 if it is unknown
+        DiskSession open(int processId) throws BlockException;
     }
 
     /// A period in which the disk loses no acknowledged write. A request is repeated if its lease ends before it has

@@ -148,7 +148,7 @@ public final class VhostUserServer implements Endpoint {
     private void serve(UnixSocket socket) {
         client = socket;
         try (socket;
-                DiskSession session = disk.open();
+                DiskSession session = disk.open(socket.peerProcessId());
                 FrontEnd connection = new FrontEnd(name, socket, session, options)) {
             frontEnd = connection;
             if (!closing) {

@@ -141,7 +141,7 @@ public final class UnflushedWrites {
     }
 
     /// Whether a write would leave all writes verifiable. Half of the pieces are left for other writes in flight.
-    boolean hasRoomFor(Write write) {
+    public boolean hasRoomFor(Write write) {
         lock.lock();
         try {
             return pieces.size() + write.pieceCount() <= PIECES_MAX / 2 && !needsFlushBefore(write);
@@ -235,6 +235,11 @@ public final class UnflushedWrites {
         } finally {
             lock.unlock();
         }
+    }
+
+    /// Whether a write cannot be verified until the next flush.
+    public boolean hasUnverifiableWrites() {
+        return unverifiable != 0;
     }
 
     /// Whether every acknowledged write is durable.

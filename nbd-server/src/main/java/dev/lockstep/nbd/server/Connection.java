@@ -60,7 +60,7 @@ final class Connection implements Client {
 
     /// Creates the handler that replaces the handshake handler.
     TransmissionHandler transmission(Negotiation.Transmission agreed) {
-        Exports.Attachment attachment = server.exports().attach(agreed.export(), this::close);
+        Exports.Attachment attachment = server.exports().attach(agreed.export(), this::close, peer);
         detach = attachment.detach();
         TransmissionHandler handler =
                 new TransmissionHandler(this, channel, agreed, attachment.root(), server.heldBytes(), server.faults());

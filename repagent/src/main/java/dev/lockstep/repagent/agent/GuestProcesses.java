@@ -1,5 +1,6 @@
 package dev.lockstep.repagent.agent;
 
+import dev.lockstep.unix.ProcessIdentity;
 import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.file.SideFiles;
 import dev.lockstep.block.posix.Libc;
@@ -21,7 +22,7 @@ import org.slf4j.LoggerFactory;
 /// Remembers the local processes that use a disk, across restarts of the agent. An idle QEMU reconnects only at its
 /// next request, so a guest from before a failover can be running without a connection. One thread updates it.
 ///
-/// **Format:** one line for each process, with its ID, its session's ID and the host's boot ID.
+/// **Format:** one line for each process, with its [ProcessIdentity].
 final class GuestProcesses {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.repagent");
 
@@ -31,7 +32,6 @@ final class GuestProcesses {
     private final Path file;
     private final Map<Integer, Deadline> recent = new HashMap<>();
     private List<String> stored;
-    private String boot = "";
     private Optional<String> reported = Optional.empty();
 
     /// The running processes of an earlier run that have not connected since. The list is replaced, never modified.
@@ -40,17 +40,11 @@ final class GuestProcesses {
     /// Loads the file beside a write-intent bitmap.
     GuestProcesses(Path log) {
         file = Path.of(log + ".guests");
-        try {
-            boot = Files.readString(Path.of("/proc/sys/kernel/random/boot_id")).strip();
-        } catch (IOException e) {
-            LOG.debug("cannot read the boot ID: {}", e.getMessage());
-        }
         stored = read();
         // The program that has started this agent is not a forgotten guest.
         absent = stored.stream()
-                .filter(line -> line.matches("\\d{1,9} .*"))
-                .map(line -> Integer.valueOf(line.substring(0, line.indexOf(' '))))
-                .filter(id -> isStored(id) && id != Libc.call("getpid") && id != Libc.call("getppid"))
+                .flatMap(line -> ProcessIdentity.findRunning(line).stream())
+                .filter(id -> id != Libc.call("getpid") && id != Libc.call("getppid"))
                 .toList();
     }
 
@@ -66,13 +60,7 @@ final class GuestProcesses {
     }
 
     private boolean isStored(int id) {
-        return describe(id).filter(stored::contains).isPresent();
-    }
-
-    /// Returns the line of a running process. `getsid` also sees the processes that systemd hides in `/proc`.
-    private Optional<String> describe(int id) {
-        int session = Libc.call("getsid", id);
-        return session < 0 ? Optional.empty() : Optional.of(id + " " + session + " " + boot);
+        return ProcessIdentity.of(id).filter(stored::contains).isPresent();
     }
 
     /// Records the processes that are connected now. The file needs no sync, because a reboot ends them all.
@@ -85,7 +73,7 @@ final class GuestProcesses {
         Set<Integer> all = new HashSet<>(absent);
         all.addAll(recent.keySet());
         List<String> lines =
-                all.stream().sorted().flatMap(id -> describe(id).stream()).toList();
+                all.stream().sorted().flatMap(id -> ProcessIdentity.of(id).stream()).toList();
         if (!lines.equals(stored)) {
             stored = lines;
             try {
