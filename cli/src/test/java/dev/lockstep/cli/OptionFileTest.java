@@ -73,6 +73,15 @@ class OptionFileTest {
     }
 
     @Test
+    void a_line_can_turn_off_a_flag_that_is_on_by_default() throws IOException {
+        List<String> options = read("durable = no".getBytes(StandardCharsets.UTF_8));
+        String[] line = {"colo", "node", options.getFirst(), "--help"};
+        assertEquals(
+                false,
+                Main.commandLine(line).parseArgs(line).subcommand().subcommand().matchedOptionValue("--durable", true));
+    }
+
+    @Test
     void the_command_line_counts_more() throws IOException {
         byte[] text = TEXT.getBytes(StandardCharsets.UTF_8);
         assertEquals(

@@ -1,5 +1,6 @@
 package dev.lockstep.colo.cells;
 
+import dev.lockstep.colo.machine.Mode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.file.FileDevice;
@@ -145,6 +146,7 @@ final class NodeFixture {
             throws IOException, InterruptedException {
         return ReplicaNode.start(options(host, force)
                 .role(Role.SECONDARY)
+                .mode(Mode.COLO)
                 .buffers(buffers)
                 .bufferLimit(1 << 20)
                 .listen(socket("target"))

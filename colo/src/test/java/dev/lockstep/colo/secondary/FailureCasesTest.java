@@ -1,5 +1,6 @@
 package dev.lockstep.colo.secondary;
 
+import dev.lockstep.colo.machine.Mode;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertNotNull;
@@ -60,6 +61,7 @@ class FailureCasesTest {
         Address monitor = Address.parse("unix:" + directory.resolve("monitor"));
         node = ReplicaNode.start(NodeOptions.builder("vm1", Disks.lone(directory.resolve("S.raw"), "raw"))
                 .role(Role.SECONDARY)
+                .mode(Mode.COLO)
                 .buffers(Buffers.Directory.of(directory.resolve("buffers")))
                 .bufferLimit(20L * CLUSTER)
                 .listen(Address.parse("127.0.0.1:0"))
@@ -148,7 +150,7 @@ class FailureCasesTest {
         primary.crash();
         await().until(() -> node.status().state() == State.DEGRADED);
         FaultDevice.Rule rule = disk.add(Fault.error(Kind.IO).on(Operation.WRITE));
-        node.failover(FailoverTo.CHECKPOINT, false);
+        assertThrows(IOException.class, () -> node.failover(FailoverTo.CHECKPOINT, false));
         awaitError();
         assertEquals(State.FAILING_OVER, node.status().state());
         assertEquals(Role.PRIMARY, node.status().role());
@@ -173,7 +175,7 @@ class FailureCasesTest {
         primary.crash();
         await().until(() -> node.status().state() == State.DEGRADED);
         FaultDevice.Rule rule = disk.add(Fault.error(Kind.IO).on(Operation.FLUSH));
-        node.failover(FailoverTo.CHECKPOINT, false);
+        assertThrows(IOException.class, () -> node.failover(FailoverTo.CHECKPOINT, false));
         assertGuestReads(1, 0, 4 * CLUSTER);
         awaitError();
         rule.remove();
@@ -189,7 +191,7 @@ class FailureCasesTest {
         primary.crash();
         await().until(() -> node.status().state() == State.DEGRADED);
         FaultDevice.Rule full = disk.add(Fault.error(Kind.NO_SPACE).on(Operation.WRITE));
-        node.failover(FailoverTo.CHECKPOINT, false);
+        assertThrows(IOException.class, () -> node.failover(FailoverTo.CHECKPOINT, false));
         awaitError();
         FaultDevice.Rule rule = disk.add(Fault.error(Kind.IO).on(Operation.FLUSH));
         full.remove();

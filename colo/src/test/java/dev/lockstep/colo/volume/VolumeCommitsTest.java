@@ -142,7 +142,7 @@ class VolumeCommitsTest {
     }
 
     private VolumeClient connect() {
-        return new VolumeClient(host.volume(), 0, DISK);
+        return new VolumeClient(host.volume(), 0, DISK, WriterProcesses.Origin.UNKNOWN);
     }
 
     private VolumeClient committingClient() throws BlockException {

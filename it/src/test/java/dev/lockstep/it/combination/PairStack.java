@@ -55,7 +55,7 @@ final class PairStack extends Stack {
 
     private String command(Server node, Image disk, Server peer) throws IOException {
         Path state = Files.createDirectory(scenario.drive.root.resolve(node.equals(primary) ? "a" : "b"));
-        List<String> buffers = List.of("ram", state.toString(), state + " --durable");
+        List<String> buffers = List.of("ram", state + " --no-durable", state.toString());
         return String.join(
                 " ",
                 "colo node --name top --heartbeat-timeout 30 --io-timeout 30 --client-timeout 2 --mode " + mode,

@@ -160,7 +160,7 @@ class ColoCommandLineIT {
 
     @Test
     void a_running_pair_rejects_commands_that_would_break_it() {
-        pair.startSecondary();
+        pair.startSecondary("--mode", "checkpoint");
         Lockstep primary = pair.startPrimary("--sync", "full", "--checkpoint-every", "0.2");
         Pair.awaitState(pair.primaryMonitor(), "running");
         long epoch = pair.primaryStatus().get("epoch").asLong();

@@ -42,7 +42,7 @@ class FailureCasesIT {
         Guest.run(pair.primaryDisk.toString(), "write -P 1 0 16M");
         Guest.run(pair.secondaryDisk.toString(), "write -P 1 0 16M");
         secondary =
-                pair.startSecondary("--buffers", directory.resolve("buffers").toString());
+                pair.startSecondary("--buffers", directory.resolve("buffers").toString(), "--no-durable");
         primary = pair.startPrimary("--sync", "none", "--io-timeout", "5");
     }
 
@@ -81,7 +81,7 @@ class FailureCasesIT {
         assertEquals("degraded", pair.primaryStatus().get("state").asText());
         primary.kill9();
         // The secondary may have been marked stale, in which case promotion needs force.
-        pair.failover("--force").expectSuccess();
+        pair.failover("--to", "checkpoint", "--force").expectSuccess();
         Guest.run(secondary.uri(), "read -P 1 0 16M");
     }
 
@@ -127,7 +127,7 @@ class FailureCasesIT {
         assertReported(pair.secondaryMonitor(), true);
         assertEquals(epoch, pair.secondaryStatus().get("epoch").asLong());
         primary.kill9();
-        pair.failover("--force").expectSuccess();
+        pair.failover("--to", "checkpoint", "--force").expectSuccess();
         Guest.run(secondary.uri(), "read -P %d 0 64k".formatted(pattern));
     }
 
@@ -136,14 +136,14 @@ class FailureCasesIT {
     }
 
     @Test
-    void case_7_a_failover_succeeds_despite_a_failed_commit_which_is_retried() {
+    void case_7_a_failed_commit_is_reported_and_retried() {
         Guest.run(primary.uri(), "write -P 2 0 1M");
         pair.checkpoint();
         Guest.run(primary.uri(), "write -P 3 0 1M");
         Guest.run(secondary.uri(), "write -P 4 2M 1M");
         primary.kill9();
         try (Fault _ = Fault.inject(secondary.pid(), pair.secondaryDisk, Fault.WRITES, "error=EIO")) {
-            pair.failover().expectSuccess();
+            assertTrue(pair.failover().expectErrorLine().contains("cannot commit"));
             assertReported(pair.secondaryMonitor(), true);
             assertEquals("failing-over", pair.secondaryStatus().get("state").asText());
             Guest.run(secondary.uri(), "read -P 2 0 1M", "read -P 4 2M 1M");
@@ -164,7 +164,7 @@ class FailureCasesIT {
         Guest.run(primary.uri(), "write -P 3 0 1M");
         primary.kill9();
         try (Fault _ = Fault.inject(secondary.pid(), pair.secondaryDisk, Fault.SYNCS, "error=EIO")) {
-            pair.failover().expectSuccess();
+            assertTrue(pair.failover("--to", "checkpoint").expectErrorLine().contains("cannot commit"));
             Guest.run(secondary.uri(), "read -P 2 0 1M");
             assertReported(pair.secondaryMonitor(), true);
         }
@@ -177,7 +177,7 @@ class FailureCasesIT {
         secondary.close();
         primary.close();
         Path buffers = directory.resolve("durable");
-        secondary = pair.startSecondary("--buffers", buffers.toString(), "--durable");
+        secondary = pair.startSecondary("--buffers", buffers.toString());
         primary = pair.startPrimary("--sync", "none");
         Guest.run(primary.uri(), "write -P 3 0 1M");
         primary.kill9();
@@ -186,7 +186,7 @@ class FailureCasesIT {
             files = found.toList();
         }
         try (Fault _ = Fault.inject(secondary.pid(), files, Fault.SYNCS, "error=EIO")) {
-            pair.failover().expectSuccess();
+            pair.failover("--to", "checkpoint").expectSuccess();
             awaitCommitted();
             Guest.run(secondary.uri(), "write -P 5 0 64k", "flush", "read -P 1 64k 960k");
         }

@@ -45,7 +45,7 @@ class FullDiskIT {
     @Test
     @SoakOnly
     void full_buffers_fail_the_secondary_but_not_the_guest() {
-        Lockstep secondary = pair.startSecondary("--buffers", small.toString());
+        Lockstep secondary = pair.startSecondary("--buffers", small.toString(), "--no-durable");
         Lockstep primary = pair.startPrimary("--sync", "none");
         Guest.run(primary.uri(), "write -P 1 0 4M", "flush", "read -P 1 0 4M");
         // Zeroes need no space, because no overwritten data had to be preserved.
@@ -62,7 +62,7 @@ class FullDiskIT {
             Guest.run(large.primaryDisk.toString(), "write -P 1 0 256M");
             Peer.run("cp", large.primaryDisk.toString(), large.secondaryDisk.toString())
                     .expectSuccess();
-            large.startSecondary("--buffer-limit", "128M");
+            large.startSecondary("--mode", "checkpoint", "--buffer-limit", "128M");
             Lockstep primary = large.startPrimary("--sync", "none", "--on-full-buffers", "checkpoint");
             Guest.run(primary.uri(), "discard 0 256M", "write -P 2 0 16M");
             assertEquals("running", large.primaryStatus().get("state").asText());
@@ -104,14 +104,14 @@ class FullDiskIT {
 
     @Test
     void a_secondary_whose_durable_buffers_are_full_fails_over_and_commits() {
-        Lockstep secondary = pair.startSecondary("--buffers", small.toString(), "--durable");
+        Lockstep secondary = pair.startSecondary("--buffers", small.toString());
         Lockstep primary = pair.startPrimary("--sync", "none");
         Guest.run(primary.uri(), "write -P 1 0 1M");
         pair.checkpoint();
         Guest.run(primary.uri(), "write -P 2 0 512k");
         fillSmall();
         primary.kill9();
-        pair.failover().expectSuccess();
+        pair.failover("--to", "checkpoint").expectSuccess();
         Guest.run(secondary.uri(), "write -P 3 64k 64k", "flush", "read -P 1 0 64k");
         Pair.awaitState(pair.secondaryMonitor(), "degraded");
         Guest.run(secondary.uri(), "read -P 3 64k 64k", "read -P 1 128k 896k");
@@ -122,7 +122,7 @@ class FullDiskIT {
         // Before-images of holes would take no space.
         Guest.run(pair.primaryDisk.toString(), "write -P 9 0 4M");
         Guest.run(pair.secondaryDisk.toString(), "write -P 9 0 4M");
-        pair.startSecondary("--buffers", small.toString(), "--durable");
+        pair.startSecondary("--buffers", small.toString());
         Lockstep primary = pair.startPrimary("--sync", "none");
         Guest.run(primary.uri(), "write -P 1 0 4M");
         Pair.awaitState(pair.secondaryMonitor(), "stale");

@@ -59,7 +59,7 @@ class GroupIT {
     @SoakSource({"latest"})
     void after_a_failover_all_disks_are_at_the_same_point_in_time(String to) throws Exception {
         System.out.printf("-Dlockstep.seed=%d%n", SEED);
-        Lockstep secondary = startSecondary(disks("s"), "--buffers", "ram");
+        Lockstep secondary = startSecondary(disks("s"), "--mode", "checkpoint", "--buffers", "ram");
         Lockstep primary = startPrimary(disks("p"), "--sync", "full", "--checkpoint-every", "0.4");
         Pair.awaitState(at("p.mon"), "running");
         List<RemoteDevice> guest = attach(primary, SIZES);
@@ -96,7 +96,7 @@ class GroupIT {
     void disks_grown_on_both_nodes_are_resynchronised_without_an_option() throws Exception {
         List<String> near = disks("p");
         List<String> far = disks("s");
-        String[] durable = {"--buffers", directory.resolve("buffers").toString(), "--durable"};
+        String[] durable = {"--mode", "colo", "--buffers", directory.resolve("buffers").toString()};
         Lockstep secondary = startSecondary(far, durable);
         Lockstep primary = startPrimary(near, "--sync", "full");
         Pair.awaitState(at("p.mon"), "running");
@@ -141,7 +141,7 @@ class GroupIT {
     @Test
     void disks_that_do_not_match_are_refused_with_both_lists() throws IOException {
         List<String> disks = disks("s");
-        Lockstep _ = startSecondary(disks, "--buffers", "ram");
+        Lockstep _ = startSecondary(disks, "--mode", "colo", "--buffers", "ram");
         List<String> swapped = new ArrayList<>(disks("p"));
         swapped.add(swapped.removeFirst());
         Peer.Result refused = Lockstep.run(primary(swapped, "--sync", "full"));

@@ -61,7 +61,7 @@ public final class Pair implements AutoCloseable {
         return start(Map.of(), secondaryCommand(more));
     }
 
-    /// The command line of the secondary, with its buffers in RAM unless `more` overrides that.
+    /// The command line of the secondary, in `colo` mode with its buffers in RAM unless `more` overrides that.
     public String[] secondaryCommand(String... more) {
         List<String> command = new ArrayList<>(List.of(
                 "colo",
@@ -78,7 +78,7 @@ public final class Pair implements AutoCloseable {
                 "unix:" + directory.resolve("s.sock"),
                 "--monitor",
                 secondaryMonitor()));
-        command.addAll(List.of("--buffers", "ram"));
+        command.addAll(List.of("--mode", "colo", "--buffers", "ram"));
         return replaced(command, more);
     }
 

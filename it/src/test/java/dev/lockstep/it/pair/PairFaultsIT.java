@@ -150,19 +150,19 @@ class PairFaultsIT {
     void a_failover_killed_while_it_commits_is_refused_on_restart_and_can_be_overwritten(String place)
             throws IOException {
         String buffers = place.equals("ram") ? place : directory.resolve(place).toString();
-        Lockstep secondary = pair.startSecondary("--buffers", buffers);
+        Lockstep secondary = pair.startSecondary("--buffers", buffers, "--no-durable");
         Lockstep primary = pair.startPrimary("--sync", "none");
         Guest.run(primary.uri(), "write -P 1 0 1M");
         pair.checkpoint();
         Guest.run(primary.uri(), "write -P 2 0 1M");
         primary.kill9();
         try (Fault _ = Fault.inject(secondary.pid(), pair.secondaryDisk, Fault.WRITES, "error=EIO")) {
-            pair.failover().expectSuccess();
+            assertErrorContains(pair.failover("--to", "checkpoint"), "cannot commit");
             assertEquals("failing-over", pair.secondaryStatus().get("state").asText());
             Guest.run(secondary.uri(), "read -P 1 0 1M");
             secondary.kill9();
         }
-        String[] again = pair.secondaryCommand("--buffers", buffers);
+        String[] again = pair.secondaryCommand("--buffers", buffers, "--no-durable");
         assertErrorContains(Lockstep.run(again), "failover was interrupted");
         pair.startSecondary("--buffers", buffers, "--force");
         Pair.awaitState(pair.secondaryMonitor(), "inconsistent");

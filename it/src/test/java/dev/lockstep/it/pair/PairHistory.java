@@ -78,7 +78,7 @@ final class PairHistory implements AutoCloseable {
         String location = directory.resolve("b").toString();
         buffers = switch (ending.needsDurableBuffers() ? 2 : random.nextInt(3)) {
             case 0 -> new String[0];
-            case 1 -> new String[] {"--buffers", location};
+            case 1 -> new String[] {"--buffers", location, "--no-durable"};
             default -> new String[] {"--buffers", location, "--durable"};
         };
         secondary = pair.startSecondary(buffers);

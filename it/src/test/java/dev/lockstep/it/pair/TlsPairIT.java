@@ -57,7 +57,7 @@ class TlsPairIT {
             Shipped.assertAesGcm(replies.values().toString());
             assertPlaintextIsRejected(pair);
             primary.kill9();
-            pair.failover(option, credentials).expectSuccess();
+            pair.failover("--to", "checkpoint", option, credentials).expectSuccess();
             Guest.run(secondary.uri(), "read -P 1 0 1M", "read -P 2 4M 64k", "write -P 4 1M 4k");
             assertEquals(0, secondary.terminate(), secondary::errors);
         }

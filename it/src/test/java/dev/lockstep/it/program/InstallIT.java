@@ -129,7 +129,7 @@ class InstallIT {
                   echo "COMMAND=colo $2 --name vm1 --disk $1.raw -f raw --export unix:/run/lockstep/$1.sock" >/etc/lockstep/$1.conf
                   systemctl start lockstep@$1
                 }
-                side b 'secondary --buffers buffers --durable --listen 127.0.0.1:10809 --monitor 127.0.0.1:4444'
+                side b 'secondary --mode colo --buffers buffers --durable --listen 127.0.0.1:10809 --monitor 127.0.0.1:4444'
                 side a 'primary --sync full %s %s'""".formatted(SIZE, a, peer));
             awaitPair(host, a);
             NbdUri uri = NbdUri.parse("nbd+unix:///vm1?socket=" + host.file("run/lockstep/a.sock"));

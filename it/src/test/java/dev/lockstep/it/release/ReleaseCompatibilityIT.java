@@ -45,7 +45,7 @@ class ReleaseCompatibilityIT extends ReleasedServers {
         unpack(release, "stopped");
         changeUnnoticed("S.raw", 24 * MIB);
         int[] ports = {Ports.free(), Ports.free()};
-        Lockstep _ = startSecondary("--metrics=" + ports[1]);
+        Lockstep _ = startSecondary("--mode=colo", "--metrics=" + ports[1]);
         Lockstep primary = startPrimary("--metrics=" + ports[0]);
         Pair.awaitState(socket("p.mon"), "running");
         assertEquals(0x11, read(primary.uri(), 0));
@@ -72,7 +72,7 @@ class ReleaseCompatibilityIT extends ReleasedServers {
     void the_write_intent_bitmap_limits_the_resync_after_a_crash(String release) throws Exception {
         unpack(release, "degraded");
         changeUnnoticed("S.raw", 10 * MIB);
-        Lockstep _ = startSecondary();
+        Lockstep _ = startSecondary("--mode=colo");
         Lockstep _ = startPrimary("--auto-resync");
         Pair.awaitState(socket("p.mon"), "running");
         JsonNode _ = execute("p.mon", "colo-checkpoint-now", "{}");

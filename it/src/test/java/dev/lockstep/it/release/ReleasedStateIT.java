@@ -222,7 +222,7 @@ class ReleasedStateIT extends ReleasedServers {
         if (isOlder) {
             replace("P.raw.lockstep.regions", "older.regions");
         }
-        Lockstep _ = startSecondary();
+        Lockstep _ = startSecondary("--mode=colo");
         Lockstep _ = startPrimary("--auto-resync");
         Pair.awaitState(socket("p.mon"), "running");
         JsonNode _ = execute("p.mon", "colo-checkpoint-now", "{}");

@@ -57,7 +57,7 @@ class UpgradeIT {
         Path released = Releases.launcher("e9fe883");
         String[] buffers = {"--buffers", directory.resolve("buffers").toString(), "--durable"};
         try (Pair pair = new Pair(directory, SIZE);
-                Lockstep secondary = Lockstep.start(released, pair.secondaryCommand(buffers));
+                Lockstep secondary = Lockstep.start(released, withoutMode(pair.secondaryCommand(buffers)));
                 Lockstep primary = Lockstep.start(released, pair.primaryCommand("--sync", "full"))) {
             guest = attach(primary);
             awaitPair(pair);
@@ -82,6 +82,11 @@ class UpgradeIT {
             verify(pair.primaryDisk);
             verify(pair.secondaryDisk);
         }
+    }
+
+    /// The first release has no `--mode`.
+    private static String[] withoutMode(String[] command) {
+        return String.join(" ", command).replace(" --mode colo", "").split(" ", -1);
     }
 
     @ParameterizedTest

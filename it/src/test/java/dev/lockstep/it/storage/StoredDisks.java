@@ -149,7 +149,7 @@ abstract class StoredDisks {
     }
 
     private PeerServer startNode(String node, String peer, String format, String disk) {
-        String command = ("colo node --name vm1 --disk %s -f %s --state %s --buffers ram --listen %s"
+        String command = ("colo node --name vm1 --disk %s -f %s --state %s --mode colo --buffers ram --listen %s"
                         + " --monitor %s --export %s --peer %s --peer-monitor %s "
                         + Pair.HEARTBEAT_TIMEOUT)
                 .formatted(

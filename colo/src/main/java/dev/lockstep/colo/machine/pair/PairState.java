@@ -1,5 +1,6 @@
 package dev.lockstep.colo.machine.pair;
 
+import dev.lockstep.colo.machine.Identity;
 import dev.lockstep.colo.machine.DiskState;
 import dev.lockstep.colo.machine.Acknowledgement;
 import dev.lockstep.colo.machine.Advice;
@@ -39,6 +40,10 @@ public final class PairState extends NodeState {
 
     /// Secondary: whether the buffers show the disk as it was before the resync that made it inconsistent.
     boolean hasPreSyncSnapshot;
+
+    /// The checkpoint that durable buffers held when the process started. It stays usable if the mode is `sync` now,
+    /// because the buffers may have the only copy of a second guest's writes.
+    private final Optional<Identity> storedCheckpoint;
 
     /// Secondary: whether a client of its export has written since the checkpoint.
     public boolean guestWrote;
@@ -80,6 +85,8 @@ public final class PairState extends NodeState {
         super(settings, incarnation, role, state, stored, nanos);
         id = stored.id().orElse(incarnation);
         mode = settings.mode().mode();
+        storedCheckpoint = record.filter(it -> it.role() == Role.SECONDARY && it.open() && !it.volatileBuffers())
+                .map(DurableRecord::identity);
         markedBytesAtStart = stored.markedBytes();
         tampered = stored.grown()
                 || (mode == Mode.SYNC && stored.disk() != DiskIdentity.CHANGED && Stamps.mayBeTampered(stored));
@@ -251,7 +258,7 @@ public final class PairState extends NodeState {
             return false;
         }
         return switch (durable.get().standing()) {
-            case FOLLOWING, STALE -> mode != Mode.SYNC;
+            case FOLLOWING, STALE -> mode != Mode.SYNC || storedCheckpoint.equals(durable.map(DurableRecord::identity));
             case INCONSISTENT -> hasPreSyncSnapshot;
             case PAIRED, CHECKPOINTING, ALONE, PROMOTED, FAILING_OVER -> false;
         };
