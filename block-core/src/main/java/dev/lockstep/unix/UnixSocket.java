@@ -140,7 +140,8 @@ public final class UnixSocket implements Channel {
             // `struct ucred` begins with the process ID.
             MemorySegment id = arena.allocate(JAVA_INT);
             MemorySegment length = arena.allocateFrom(JAVA_INT, Integer.BYTES);
-            long _ = Syscall.ofInt("getsockopt").call(socket.number(), SOL_SOCKET, SO_PEERCRED, id.address(), length.address(), 0);
+            long _ = Syscall.ofInt("getsockopt")
+                    .call(socket.number(), SOL_SOCKET, SO_PEERCRED, id.address(), length.address(), 0);
             return id.get(JAVA_INT, 0);
         }
     }

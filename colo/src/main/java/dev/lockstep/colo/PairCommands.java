@@ -324,7 +324,9 @@ public record PairCommands(Supplier<Side> side) {
     private FailoverTo managersTarget() {
         Status status = side.get().status();
         boolean colo = status.health() != null && status.health().mode() == Mode.COLO;
-        return colo && status.generation() != null ? FailoverTo.CHECKPOINT : side.get().defaultFailoverTarget();
+        return colo && status.generation() != null
+                ? FailoverTo.CHECKPOINT
+                : side.get().defaultFailoverTarget();
     }
 
     private JsonNode runState() {

@@ -1,6 +1,5 @@
 package dev.lockstep.cli.colo;
 
-import java.util.Objects;
 import dev.lockstep.cli.common.Converters;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.colo.SecondaryOptions.Buffers;
@@ -9,6 +8,7 @@ import dev.lockstep.colo.node.NodeOptions;
 import dev.lockstep.nbd.Address;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.Objects;
 import java.util.Optional;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Option;

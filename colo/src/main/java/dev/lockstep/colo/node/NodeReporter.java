@@ -71,7 +71,10 @@ final class NodeReporter implements AutoCloseable {
         disk = first.diskState();
         epoch = first.epoch();
         if (options.settings.mode().source() == ModeChoice.Source.INFERRED) {
-            LOG.info("{}: mode {}, because --mode is not set; a second guest needs --mode colo", options.name, first.mode().label());
+            LOG.info(
+                    "{}: mode {}, because --mode is not set; a second guest needs --mode colo",
+                    options.name,
+                    first.mode().label());
         }
     }
 

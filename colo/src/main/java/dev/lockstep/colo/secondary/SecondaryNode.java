@@ -1,7 +1,7 @@
 package dev.lockstep.colo.secondary;
 
-import dev.lockstep.colo.machine.Mode;
 import dev.lockstep.colo.SecondaryOptions;
+import dev.lockstep.colo.machine.Mode;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.node.DelegatingSide;
 import dev.lockstep.colo.node.NodeOptions;

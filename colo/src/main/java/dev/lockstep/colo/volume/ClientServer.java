@@ -1,6 +1,5 @@
 package dev.lockstep.colo.volume;
 
-import java.nio.file.Path;
 import dev.lockstep.block.clientlib.Answer;
 import dev.lockstep.export.vhost.VhostUserServer;
 import dev.lockstep.nbd.Address;
@@ -8,6 +7,7 @@ import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.Exports;
 import dev.lockstep.nbd.NbdUri;
 import java.io.IOException;
+import java.nio.file.Path;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;

@@ -235,7 +235,9 @@ public final class HostVolume implements ServedVolume {
     /// that arrives too early waits briefly, and is then disconnected.
     public void serveVhostUser(String disk, String serial, Path socket) throws IOException {
         clients.add(VhostUserServer.listen(
-                socket, process -> openSession(disk, process), new DeviceOptions(serial, SECTOR_BYTES, DeviceOptions.QUEUES_MAX)));
+                socket,
+                process -> openSession(disk, process),
+                new DeviceOptions(serial, SECTOR_BYTES, DeviceOptions.QUEUES_MAX)));
     }
 
     private VolumeSession openSession(String disk, int processId) throws BlockException {

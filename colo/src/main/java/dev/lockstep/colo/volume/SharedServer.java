@@ -1,7 +1,5 @@
 package dev.lockstep.colo.volume;
 
-import org.jspecify.annotations.Nullable;
-import java.nio.file.Path;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Export;
@@ -10,6 +8,7 @@ import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.server.NbdServer;
 import dev.lockstep.nbd.server.ServerOptions;
 import java.io.IOException;
+import java.nio.file.Path;
 import java.time.Duration;
 import java.util.Collections;
 import java.util.List;
@@ -20,6 +19,7 @@ import java.util.WeakHashMap;
 import java.util.concurrent.ConcurrentSkipListMap;
 import java.util.function.Function;
 import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
 
 /// An NBD server that volumes join and leave while it runs. The part of an export's name before the first slash
 /// selects the volume. Thread-safe.

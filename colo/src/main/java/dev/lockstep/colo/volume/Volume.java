@@ -189,7 +189,8 @@ public final class Volume implements AutoCloseable {
     }
 
     private Export export(int disk) {
-        Export fresh = new Export(disks.get(disk).name(), new VolumeClient(this, disk, disks.get(disk), WriterProcesses.Origin.UNKNOWN));
+        Export fresh = new Export(
+                disks.get(disk).name(), new VolumeClient(this, disk, disks.get(disk), WriterProcesses.Origin.UNKNOWN));
         return server.list().stream()
                 .filter(old -> old.name().equals(fresh.name()))
                 .findFirst()

@@ -39,7 +39,8 @@ final class VolumeSession implements DiskSession {
 
     /// @param processId the front end's; 0 if it is unknown
     /// @param survivesKill whether this host's disks keep their unflushed writes when the process is killed
-    VolumeSession(Volume volume, ClientServer server, String disk, int processId, BooleanSupplier survivesKill) throws BlockException {
+    VolumeSession(Volume volume, ClientServer server, String disk, int processId, BooleanSupplier survivesKill)
+            throws BlockException {
         origin = new WriterProcesses.Origin(() -> ProcessHandle.of(processId).orElse(null), () -> closedByFrontEnd);
         this.volume = volume;
         this.server = server;

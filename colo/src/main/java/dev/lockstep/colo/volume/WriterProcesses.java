@@ -73,11 +73,13 @@ final class WriterProcesses {
         try {
             for (String line : FileCalls.call(() -> Files.readAllLines(file))) {
                 Matcher fields = LINE.matcher(line);
-                if (fields.matches() && ProcessIdentity.findRunning(fields.group(3)).isPresent()) {
+                if (fields.matches()
+                        && ProcessIdentity.findRunning(fields.group(3)).isPresent()) {
                     long term = Long.parseLong(fields.group(2));
                     groups.put(
                             fields.group(3),
-                            restored.computeIfAbsent(Nonce.parse(fields.group(1)), id -> new ClientGroup(host, id, term)));
+                            restored.computeIfAbsent(
+                                    Nonce.parse(fields.group(1)), id -> new ClientGroup(host, id, term)));
                 }
             }
         } catch (NoSuchFileException _) {
@@ -90,7 +92,9 @@ final class WriterProcesses {
     /// Returns the group that has owned the volume last, or null if no process is bound.
     @Nullable
     ClientGroup newestGroup() {
-        return groups.values().stream().max(Comparator.comparingLong(ClientGroup::term)).orElse(null);
+        return groups.values().stream()
+                .max(Comparator.comparingLong(ClientGroup::term))
+                .orElse(null);
     }
 
     Optional<ClientGroup> groupOf(Client client) {
@@ -121,7 +125,8 @@ final class WriterProcesses {
     private void store() {
         storing.lock();
         try {
-            groups.keySet().removeIf(identity -> ProcessIdentity.findRunning(identity).isEmpty());
+            groups.keySet()
+                    .removeIf(identity -> ProcessIdentity.findRunning(identity).isEmpty());
             StringBuilder text = new StringBuilder();
             groups.forEach((identity, group) -> text.append(group.id() + " " + group.term() + " " + identity + "\n"));
             if (file != null && text.isEmpty()) {
@@ -130,7 +135,10 @@ final class WriterProcesses {
                 AtomicFile.replace(file, text.toString());
             }
         } catch (IOException e) {
-            LOG.warn("cannot write {}, so after a restart a deposed guest may take the volume back: {}", file, e.getMessage());
+            LOG.warn(
+                    "cannot write {}, so after a restart a deposed guest may take the volume back: {}",
+                    file,
+                    e.getMessage());
         } finally {
             storing.unlock();
         }

@@ -1,6 +1,5 @@
 package dev.lockstep.colo.cells;
 
-import dev.lockstep.colo.machine.Mode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.file.FileDevice;
@@ -17,6 +16,7 @@ import dev.lockstep.colo.Side;
 import dev.lockstep.colo.machine.Checkpoints;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Identity;
+import dev.lockstep.colo.machine.Mode;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.Standing;

@@ -58,7 +58,7 @@ class StatesDocumentTest {
             | paired, standalone | whether a primary was last replicating, or serving without its peer |
             | connects | the primary connects to its secondary; the alternative applies if that is unreachable |
             | a state alone, such as `waiting` | the node waits for a primary in that state |
-            | buffers on disk | the checkpoint buffers of `--durable`. If the node does not find them at start-up, for example because `--durable` is missing or `--buffers` has changed, the row "buffers in memory" applies |
+            | buffers on disk | the checkpoint buffers of `--buffers DIR`. If the node does not find them at start-up, for example because `--buffers` has changed, the row "buffers in memory" applies |
 
             `StatesDocumentTest` generates this page from the state machine, and `StoredStateTest` checks
             the first four tables against running nodes.\

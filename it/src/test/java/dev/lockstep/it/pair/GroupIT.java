@@ -96,7 +96,9 @@ class GroupIT {
     void disks_grown_on_both_nodes_are_resynchronised_without_an_option() throws Exception {
         List<String> near = disks("p");
         List<String> far = disks("s");
-        String[] durable = {"--mode", "colo", "--buffers", directory.resolve("buffers").toString()};
+        String[] durable = {
+            "--mode", "colo", "--buffers", directory.resolve("buffers").toString()
+        };
         Lockstep secondary = startSecondary(far, durable);
         Lockstep primary = startPrimary(near, "--sync", "full");
         Pair.awaitState(at("p.mon"), "running");

@@ -39,7 +39,6 @@ final class ConnectionPeer implements Exports.Peer {
     private final ReentrantLock probing = new ReentrantLock();
 
     private volatile String origin = "";
-    private volatile int processId;
 
     volatile String tlsIdentity = "";
     volatile boolean hasOpenedExport;
@@ -53,7 +52,6 @@ final class ConnectionPeer implements Exports.Peer {
     void identify() throws IOException {
         if (channel instanceof EpollDomainSocketChannel unix) {
             origin = "uid-" + Integer.toUnsignedString(unix.peerCredentials().uid());
-            processId = unix.peerCredentials().pid();
         } else if (channel.remoteAddress() instanceof InetSocketAddress remote) {
             origin = "ip-" + remote.getAddress().getHostAddress();
         } else {
@@ -95,6 +93,7 @@ final class ConnectionPeer implements Exports.Peer {
     @Override
     public @Nullable ProcessHandle process() {
         if (!(channel instanceof EpollSocketChannel tcp)) {
+            int processId = unixProcessId();
             return processId == 0 ? null : ProcessHandle.of(processId).orElse(null);
         }
         long inode = SocketOwner.clientInode(tcp.remoteAddress(), tcp.localAddress());

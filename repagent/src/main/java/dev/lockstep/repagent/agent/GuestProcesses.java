@@ -1,10 +1,10 @@
 package dev.lockstep.repagent.agent;
 
-import dev.lockstep.unix.ProcessIdentity;
 import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.file.SideFiles;
 import dev.lockstep.block.posix.Libc;
 import dev.lockstep.colo.runtime.Deadline;
+import dev.lockstep.unix.ProcessIdentity;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.NoSuchFileException;
@@ -72,8 +72,10 @@ final class GuestProcesses {
         connected.forEach(id -> recent.put(id, Deadline.after(STOP_TIME)));
         Set<Integer> all = new HashSet<>(absent);
         all.addAll(recent.keySet());
-        List<String> lines =
-                all.stream().sorted().flatMap(id -> ProcessIdentity.of(id).stream()).toList();
+        List<String> lines = all.stream()
+                .sorted()
+                .flatMap(id -> ProcessIdentity.of(id).stream())
+                .toList();
         if (!lines.equals(stored)) {
             stored = lines;
             try {

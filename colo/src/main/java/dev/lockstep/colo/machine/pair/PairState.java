@@ -1,15 +1,14 @@
 package dev.lockstep.colo.machine.pair;
 
-import dev.lockstep.colo.machine.Identity;
-import dev.lockstep.colo.machine.DiskState;
 import dev.lockstep.colo.machine.Acknowledgement;
 import dev.lockstep.colo.machine.Advice;
 import dev.lockstep.colo.machine.BufferUse;
 import dev.lockstep.colo.machine.DiskIdentity;
+import dev.lockstep.colo.machine.DiskState;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.FailoverTo;
+import dev.lockstep.colo.machine.Identity;
 import dev.lockstep.colo.machine.Mode;
-import dev.lockstep.colo.machine.ModeChoice;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.Settings;

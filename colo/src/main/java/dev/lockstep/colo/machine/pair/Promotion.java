@@ -132,15 +132,16 @@ public final class Promotion {
 
     /// Begins, or begins again, to commit the buffers of a failover whose record is stored.
     ///
-    /// A crash before the end loses volatile buffers, so an operator then gets the answer only at the end. A peer that
-    /// hands over would time out.
+    /// A crash before the end loses volatile buffers, so an operator then gets the answer only at the end.
+    /// A peer that hands over would time out.
     static void commit(PairTransition t, Requester requester) {
         boolean waits = t.settings.volatileBuffers() && requester instanceof Requester.Operator;
         if (!waits) {
             t.accept(requester);
         }
         Plan plan = new Plan(FailoverTo.CHECKPOINT, Trigger.OPERATOR, false, true);
-        t.node.operation = new Promoting(Stage.COMMITTING, t.start(Action.Commit::new), waits ? requester : Requester.SELF, plan);
+        t.node.operation =
+                new Promoting(Stage.COMMITTING, t.start(Action.Commit::new), waits ? requester : Requester.SELF, plan);
     }
 
     /// Advances a promotion, and returns whether the event belonged to it.
