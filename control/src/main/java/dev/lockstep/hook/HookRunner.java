@@ -8,6 +8,7 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.HashMap;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
@@ -33,9 +34,18 @@ public final class HookRunner {
 
     private HookRunner() {}
 
+    /// Runs a shell command as [#run] does. Its text may contain a password, so it is passed in the environment, which
+    /// other users cannot read. The caller should not log it.
+    public static void runShell(String command, Map<String, String> environment, Duration timeout)
+            throws IOException, InterruptedException {
+        Map<String, String> variables = new HashMap<>(environment);
+        variables.put("LOCKSTEP_HOOK", command);
+        run(List.of("sh", "-c", "eval \"$LOCKSTEP_HOOK\""), variables, timeout);
+    }
+
     /// Runs a program and waits for it.
     ///
-    /// @param command the program and its arguments; `sh`, `-c`, `TEXT` for a shell command
+    /// @param command the program and its arguments
     /// @param environment variables to add to those of this process
     /// @throws IOException unless it exits with status 0 in time. The message is only the cause, such
     ///     as `exit status 3`; the caller names the hook

@@ -5,7 +5,6 @@ import dev.lockstep.block.posix.DelayedExit;
 import dev.lockstep.hook.HookRunner;
 import java.io.IOException;
 import java.time.Duration;
-import java.util.List;
 import java.util.Map;
 import java.util.function.Consumer;
 
@@ -42,6 +41,6 @@ record FreezeHooks(String freeze, String thaw) {
     }
 
     private static void run(String command) throws IOException, InterruptedException {
-        HookRunner.run(List.of("sh", "-c", command), Map.of(), TIMEOUT);
+        HookRunner.runShell(command, Map.of(), TIMEOUT);
     }
 }

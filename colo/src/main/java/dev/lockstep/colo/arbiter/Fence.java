@@ -3,7 +3,6 @@ package dev.lockstep.colo.arbiter;
 import dev.lockstep.hook.HookRunner;
 import java.io.IOException;
 import java.time.Duration;
-import java.util.List;
 import java.util.Map;
 import java.util.concurrent.TimeUnit;
 import org.slf4j.Logger;
@@ -114,15 +113,15 @@ public final class Fence {
     public void run(Map<String, String> environment) throws IOException, InterruptedException {
         requireNoRecentFailure();
         try {
-            HookRunner.run(List.of("sh", "-c", command), environment, TIMEOUT);
+            HookRunner.runShell(command, environment, TIMEOUT);
         } catch (IOException e) {
-            failure = "this node was not promoted because '%s' did not fence the primary: %s"
-                    .formatted(command, e.getMessage());
+            failure =
+                    "this node was not promoted because the fence command did not fence the primary: " + e.getMessage();
             failedNanos = System.nanoTime();
             LOG.warn("{}", failure);
             throw new IOException(failure, e);
         }
-        LOG.warn("the primary was fenced by '{}'", command);
+        LOG.warn("the primary was fenced by the fence command");
         failure = "";
         fenced = true;
     }

@@ -1,5 +1,6 @@
 package dev.lockstep.colo.node;
 
+import dev.lockstep.block.Urls;
 import dev.lockstep.block.checksum.Integrity;
 import dev.lockstep.colo.SecondaryOptions.Buffers;
 import dev.lockstep.colo.Status;
@@ -80,7 +81,7 @@ record NodeStatus(NodeOptions options, NodeExecutor executor, PairNodes nodes) {
         return IntStream.range(0, uris.size())
                 .mapToObj(i -> new Status.Disk(
                         uris.get(i).export(),
-                        parts.get(i).disk().image(),
+                        Urls.redact(parts.get(i).disk().image()),
                         parts.get(i).edge().size(),
                         uris.get(i).format(),
                         parts.get(i).offset()))

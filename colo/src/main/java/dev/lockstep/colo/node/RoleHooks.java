@@ -88,12 +88,12 @@ final class RoleHooks implements AutoCloseable {
         try {
             listening.await();
             last = new Status.Hook(name, "running", null);
-            HookRunner.run(List.of("sh", "-c", command), environment, options.hookTimeout);
+            HookRunner.runShell(command, environment, options.hookTimeout);
             last = new Status.Hook(name, "succeeded", null);
             LOG.info("{}: the {} hook succeeded", options.name, name);
         } catch (IOException | RuntimeException e) {
             last = new Status.Hook(name, "failed", e.getMessage());
-            LOG.warn("{}: the {} hook '{}' failed: {}", options.name, name, command, e.getMessage());
+            LOG.warn("{}: the {} hook failed: {}", options.name, name, e.getMessage());
         } catch (InterruptedException _) {
             Thread.currentThread().interrupt();
         }

@@ -152,7 +152,7 @@ class ArbiterIT {
             Tool.succeed("colo", "failover", "--to", "latest", "--force", "--monitor", a.address());
             awaitPair(a, b);
             a.node.kill9();
-            String reason = "'test -e %s' did not fence the primary: exit status 1".formatted(fenced);
+            String reason = "because the fence command did not fence the primary: exit status 1";
             await().atMost(TIMEOUT)
                     .until(() -> Pair.status(b.address()).get("error").asText().contains(reason));
             assertTrue(b.is("secondary", "degraded"), b.node::toString);

@@ -2,6 +2,7 @@ package dev.lockstep.colo.vm.qemu;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.Urls;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Deadline;
 import dev.lockstep.nbd.NbdUri;
@@ -145,7 +146,7 @@ public final class QemuCommand {
             return "nothing";
         }
         int from = at > 0 && !arguments.get(at).startsWith("-") ? at - 1 : at;
-        return "'%s'".formatted(String.join(" ", arguments.subList(from, at + 1)));
+        return "'%s'".formatted(Urls.redact(String.join(" ", arguments.subList(from, at + 1))));
     }
 
     private List<String> guestArguments() {
