@@ -1,6 +1,8 @@
 package dev.lockstep.image;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.graph.EncryptionRule;
+import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.open.Edge;
 import dev.lockstep.block.open.NodeOptions;
 import dev.lockstep.block.open.Opener;
@@ -17,6 +19,7 @@ import org.jspecify.annotations.Nullable;
 /// | `volume` | the disk's name on the hub |
 /// | `file` | the disk |
 /// | `log` | the write-intent bitmap's file; by default the disk's name plus `.repagent` |
+/// | `decrypt` | allows an encrypted disk, which the hub stores as plain text |
 @SuppressWarnings("InvalidParam") // The comment names an option.
 record RepagentOpener(Function<String, @Nullable DiskAgent> agents) implements Opener {
     @Override
@@ -24,6 +27,7 @@ record RepagentOpener(Function<String, @Nullable DiskAgent> agents) implements O
         String id = options.text("agent");
         String volume = options.text("volume");
         String log = options.textOrNull("log");
+        boolean decrypt = options.bool("decrypt", false);
         Edge file = options.guarded("file");
         DiskAgent agent = agents.apply(id);
         if (agent == null) {
@@ -31,6 +35,13 @@ record RepagentOpener(Function<String, @Nullable DiskAgent> agents) implements O
                     "there is no agent '%s': add --object repagent,id=%s,name=...,hub=...".formatted(id, id));
         }
         return () -> {
+            Node disk = file.node();
+            if (!decrypt && disk != null) {
+                EncryptionRule.checkPlainTarget(
+                        disk,
+                        "the hub",
+                        "Put the repagent node below the luks node of a LUKS image, or give it decrypt=true");
+            }
             Path image = Path.of(file.filename());
             if (log == null && !Files.isRegularFile(image)) {
                 throw options.invalid(

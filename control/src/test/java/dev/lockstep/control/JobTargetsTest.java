@@ -127,6 +127,25 @@ class JobTargetsTest extends DaemonFixture {
     }
 
     @Test
+    void plain_buffers_and_replicas_of_an_encrypted_colo_disk_need_consent() throws Exception {
+        run("object-add", "{'qom-type': 'secret', 'id': 'key', 'data': 'password'}");
+        addLuks("target");
+        addImage("hidden", "qcow2", SIZE, "'backing': 'target'");
+        addImage("active", "qcow2", SIZE, "'backing': 'hidden'");
+        String secondary =
+                "'node-name': 's', 'driver': 'replication', 'mode': 'secondary', 'top-id': 't', 'file': 'active'";
+        assertRejected("decrypt=true", "blockdev-add", "{%s}".formatted(secondary));
+        run("blockdev-add", "{%s, 'decrypt': true}".formatted(secondary));
+
+        addLuks("local");
+        addFile("link", SIZE);
+        add("top", "quorum", "'vote-threshold': 1, 'read-pattern': 'fifo', 'children': ['local']");
+        add("replica", "replication", "'mode': 'primary', 'file': 'link'");
+        assertRejected("decrypt=true", "x-blockdev-change", "{'parent': 'top', 'node': 'replica'}");
+        run("x-blockdev-change", "{'parent': 'top', 'node': 'replica', 'decrypt': true}");
+    }
+
+    @Test
     @Slow
     void new_images_keep_the_encryption() throws Exception {
         exportEncrypted();

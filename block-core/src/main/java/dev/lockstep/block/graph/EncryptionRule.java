@@ -68,6 +68,16 @@ public final class EncryptionRule {
         }
     }
 
+    /// Applies [#check] to the highest images of a chain, each of which receives data of the images below it.
+    public static void checkOverlays(Node top, int count, String remedy) throws BlockException {
+        Node overlay = top;
+        for (int layer = 0; layer < count && overlay != null; layer++) {
+            check(overlay, overlay, remedy);
+            Gate backing = overlay.children().get("backing");
+            overlay = backing == null ? null : backing.node();
+        }
+    }
+
     /// Returns the error of [#checkPlainTarget].
     public static BlockException refusal(String target, String remedy) {
         return new BlockException(

@@ -86,8 +86,9 @@ public final class Edge {
     }
 
     /// Returns the child; null if it is not connected.
-    @Nullable
-    Node node() {
+    ///
+    /// @hidden
+    public @Nullable Node node() {
         return within == null || connected == null ? null : within.target(connected);
     }
 

@@ -1,6 +1,8 @@
 package dev.lockstep.block.replication;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.graph.EncryptionRule;
+import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.open.Edge;
 import dev.lockstep.block.open.NodeOptions;
 import dev.lockstep.block.open.Opener;
@@ -29,7 +31,14 @@ public final class ReplicationOpener {
             return () -> new ReplicationDevice(copy.gate(), mode, "", timeout);
         }
         String topId = options.text(TOP_ID);
+        boolean decrypt = options.bool("decrypt", false);
         Edge active = options.childAboveWritten("file");
-        return () -> new ReplicationDevice(active.gate(), mode, topId, Duration.ZERO);
+        return () -> {
+            Node top = active.node();
+            if (!decrypt && top != null) {
+                EncryptionRule.checkOverlays(top, SecondaryDisk.LAYERS, EncryptionRule.DECRYPT_ARGUMENT);
+            }
+            return new ReplicationDevice(active.gate(), mode, topId, Duration.ZERO);
+        };
     }
 }

@@ -48,7 +48,7 @@ final class SecondaryDisk {
     private static final String SNAPSHOT = "snapshot-access";
 
     /// The active and the hidden disk.
-    private static final int LAYERS = 2;
+    static final int LAYERS = 2;
 
     private static final Registry DRIVERS = Registry.ofCore().with(SNAPSHOT, SnapshotAccessOpener::read);
 

@@ -4,6 +4,7 @@
 ///     file      primary: the replica, usually over NBD. Secondary: the active disk, backed by the
 ///               hidden disk, which is backed by the secondary disk
 ///     top-id    the node that the secondary's guest uses
+///     decrypt   allows plain active and hidden disks above an encrypted secondary disk
 ///     timeout   the seconds for which a primary waits for its replica
 ///
 /// A **primary** node is a child of its guest's quorum, beside the local disk. It is write-only. A

@@ -108,8 +108,7 @@ public final class GraphCommands {
         Gate edge = graph.connect(node, user, new Access(false, Access.Sharing.USERS_ALONE));
         boolean added = false;
         try (Change change = graph.change(Drain.TIMEOUT, parent)) {
-            // The host of a write-only replica decides how it stores the data.
-            if (!decrypt && !edge.isWriteOnly()) {
+            if (!decrypt) {
                 EncryptionRule.check(parent, node, EncryptionRule.DECRYPT_ARGUMENT);
             }
             QuorumEdge source = QuorumEdge.connected(graph, parent, edge);

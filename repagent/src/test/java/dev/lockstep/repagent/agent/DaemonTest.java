@@ -84,6 +84,38 @@ class DaemonTest {
         }
     }
 
+    @Slow
+    @Test
+    void an_encrypted_disk_is_sent_as_plain_text_only_with_consent() throws Exception {
+        Files.createFile(directory.resolve("a.raw"));
+        QmpServer monitor = new QmpServer(new QmpServer.Version(0, 0, 0), InstantSource.system());
+        try (Hub _ = startHub();
+                monitor;
+                Daemon _ = new Daemon(monitor, Agent::start);
+                QmpClient client =
+                        QmpClient.connect(monitor.listen(socket("qmp")), TIMEOUT, new QmpClient.Listener() {})) {
+            String luks = "'driver': 'luks', 'key-secret': 'key', 'file': {'driver': 'file', 'filename': '%s'}";
+            run(client, "object-add", "{'qom-type': 'secret', 'id': 'key', 'data': 'password'}");
+            run(
+                    client,
+                    "object-add",
+                    "{'qom-type': 'repagent', 'id': 'r', 'name': 'vm1', 'hub': '%s'}".formatted(socket("hub")));
+            run(
+                    client,
+                    "blockdev-create",
+                    "{'job-id': 'j', 'options': {%s, 'size': 65536, 'iter-time': 1}}".formatted(luks));
+            await().atMost(TIMEOUT)
+                    .until(() -> run(client, "query-jobs", "{}")
+                            .at("/0/status")
+                            .asText()
+                            .equals("concluded"));
+            String node = "{'driver': 'repagent', 'node-name': 'v1', 'agent': 'r', 'volume': 'V1', 'file': {%s}"
+                    .formatted(luks);
+            assertTrue(refusal(client, "blockdev-add", node + "}").contains("decrypt=true"));
+            run(client, "blockdev-add", node + ", 'decrypt': true}");
+        }
+    }
+
     private Hub startHub() throws IOException {
         HubOptions options = new HubOptions(
                 directory.resolve("replicas"),

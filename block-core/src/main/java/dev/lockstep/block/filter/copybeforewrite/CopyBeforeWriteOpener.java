@@ -51,8 +51,8 @@ public final class CopyBeforeWriteOpener {
                 throw options.invalid("%s has %d bytes and the disk has %d: the sizes must be equal"
                         .formatted(target.gate().description(), target.gate().size(), disk.size()));
             }
-            Node source = file.nodeBeside(file.nodeName());
-            Node copy = target.nodeBeside(target.nodeName());
+            Node source = file.node();
+            Node copy = target.node();
             if (!decrypt && source != null && copy != null) {
                 EncryptionRule.check(source, copy, EncryptionRule.DECRYPT_ARGUMENT);
             }
