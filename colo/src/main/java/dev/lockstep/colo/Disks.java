@@ -4,12 +4,17 @@ import dev.lockstep.block.open.Option.Text;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.switches.ReplicaState;
+import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.nio.file.attribute.PosixFilePermission;
+import java.util.Collections;
+import java.util.Comparator;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Set;
 import java.util.stream.Collectors;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// The disks of a node, in the order in which they are concatenated into the device that the pair
@@ -95,6 +100,30 @@ public record Disks(List<Disk> all) {
         return file == null || (Files.exists(file) && !Files.isRegularFile(file))
                 ? null
                 : file.resolveSibling(file.getFileName() + ReplicaState.PAIR_SUFFIX);
+    }
+
+    /// Returns the file or block device that the fewest users may read; null if a disk is remote. A node's own files
+    /// cover all disks, so they get its access rights. It blocks.
+    ///
+    /// @hidden
+    public @Nullable Path mostPrivateFile() {
+        List<Path> files =
+                all.stream().flatMap(disk -> Stream.ofNullable(disk.file())).toList();
+        return files.size() < all.size() ? null : Collections.min(files, Comparator.comparingInt(Disks::readers));
+    }
+
+    /// Returns 0 if only its owner may read a file, 1 if its group may too, and 2 if every user may.
+    private static int readers(Path file) {
+        try {
+            Set<PosixFilePermission> mode = Files.getPosixFilePermissions(file);
+            if (mode.contains(PosixFilePermission.OTHERS_READ)) {
+                return 2;
+            }
+            return mode.contains(PosixFilePermission.GROUP_READ) ? 1 : 0;
+        } catch (IOException _) {
+            // A missing file passes on mode 0600.
+            return 0;
+        }
     }
 
     @Override

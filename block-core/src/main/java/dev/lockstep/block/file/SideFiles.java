@@ -23,7 +23,7 @@ import org.jspecify.annotations.Nullable;
 /// Gives the files that belong to an image its owner and mode, so that every user of the image can use them too.
 ///
 /// The image is a file or a block device. If it is null or missing, the new file's directory takes its place. A
-/// directory passes on only its owner and its group.
+/// directory passes on only its owner and its group, and the file gets mode 0600.
 ///
 /// @hidden
 public final class SideFiles {
@@ -43,9 +43,7 @@ public final class SideFiles {
     ///
     /// @throws IOException also if the name exists, even as a symbolic link
     public static void create(Path file, @Nullable Path image) throws IOException {
-        Path model = model(image, file);
-        Path created = Files.isDirectory(model) ? Files.createFile(file) : Files.createFile(file, PRIVATE_FILE);
-        AtomicFile.copyAccess(model, created, mode -> mode | 0600);
+        AtomicFile.copyAccess(model(image, file), Files.createFile(file, PRIVATE_FILE), mode -> mode | 0600);
     }
 
     /// Creates the empty file of a new image. It gets the access rights of its first source if that is a regular file,

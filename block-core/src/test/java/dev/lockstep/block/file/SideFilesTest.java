@@ -34,6 +34,7 @@ class SideFilesTest {
 
         Files.setPosixFilePermissions(log, PosixFilePermissions.fromString("rw-------"));
         assertEquals("rw-------", mode(SideFiles.createIfMissing(log, image)));
+        assertEquals("rw-------", mode(SideFiles.createIfMissing(directory.resolve("of a remote disk"), null)));
     }
 
     @Test

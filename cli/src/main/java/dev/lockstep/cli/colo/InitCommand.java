@@ -342,19 +342,17 @@ final class InitCommand implements Callable<Integer> {
     }
 
     private void write(Path target, String options, String key) throws IOException {
-        // In /etc/lockstep the files inherit the service's group.
-        create(target.resolve(name + ".psk"), key, isService() ? "rw-r-----" : "rw-------");
-        create(target.resolve(name + ServerConfig.PAIR_SUFFIX), options, "rw-r--r--");
+        create(target.resolve(name + ".psk"), key);
+        create(target.resolve(name + ServerConfig.PAIR_SUFFIX), options);
         if (isService() && !vm) {
-            create(
-                    target.resolve(name + ".conf"),
-                    "COMMAND=\"colo node --config %s\"\n".formatted(config()),
-                    "rw-r--r--");
+            create(target.resolve(name + ".conf"), "COMMAND=\"colo node --config %s\"\n".formatted(config()));
         }
     }
 
-    private static void create(Path file, String text, String mode) throws IOException {
-        var permissions = PosixFilePermissions.fromString(mode);
+    /// Creates a private file. The options are private too, because a disk's name or a hook may contain a secret.
+    private void create(Path file, String text) throws IOException {
+        // In /etc/lockstep the files inherit the service's group.
+        var permissions = PosixFilePermissions.fromString(isService() ? "rw-r-----" : "rw-------");
         Files.createFile(file, PosixFilePermissions.asFileAttribute(permissions));
         // The umask must not hide the file from the service.
         Files.setPosixFilePermissions(file, permissions);

@@ -308,9 +308,9 @@ public final class PairNodes implements AutoCloseable {
         return daemon.prepareStop();
     }
 
-    /// Returns the first disk's file or block device, whose access rights the node's files get; null if it is remote.
-    public @Nullable Path firstFile() {
-        return parts.getFirst().disk().file();
+    /// Returns [Disks#mostPrivateFile], whose access rights the node's files get.
+    public @Nullable Path mostPrivateFile() {
+        return new Disks(parts.stream().map(Part::disk).toList()).mostPrivateFile();
     }
 
     /// Returns the names of the disks that [BlankCheck#isBlank] accepts.

@@ -45,7 +45,7 @@ public final class DivergedWrites {
     private final Semaphore keeping = new Semaphore(1);
 
     public DivergedWrites(Path directory, PairNodes nodes) throws IOException {
-        this.directory = SideFiles.createDirectories(directory, nodes.firstFile());
+        this.directory = SideFiles.createDirectories(directory, nodes.mostPrivateFile());
         this.nodes = nodes;
     }
 

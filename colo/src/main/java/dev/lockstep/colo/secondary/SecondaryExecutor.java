@@ -80,7 +80,7 @@ public final class SecondaryExecutor implements SecondaryStack.Listener, AutoClo
             throws BlockException {
         this.host = host;
         this.settings = settings;
-        Path image = host.nodes().firstFile();
+        Path image = host.nodes().mostPrivateFile();
         BufferSource source = switch (settings.place()) {
             case null -> null;
             case Buffers.Ram _ -> BufferSource.of(settings.decorator().apply(BufferStore.inMemory()));

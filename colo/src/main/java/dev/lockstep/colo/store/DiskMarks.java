@@ -145,10 +145,10 @@ public final class DiskMarks {
         return new DiskMarks(disks, opened);
     }
 
-    /// Returns the first disk's file or block device; null if it is remote.
+    /// Returns [Disks#mostPrivateFile].
     @Nullable
-    Path firstFile() {
-        return disks.getFirst().disk().file();
+    Path mostPrivateFile() {
+        return new Disks(disks.stream().map(Marks::disk).toList()).mostPrivateFile();
     }
 
     /// Returns the lines that identify the disks.

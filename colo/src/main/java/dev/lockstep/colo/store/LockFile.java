@@ -85,7 +85,7 @@ final class LockFile implements AutoCloseable {
         FileChannel channel;
         try {
             channel = FileChannel.open(
-                    SideFiles.createIfMissing(path, marks.firstFile()),
+                    SideFiles.createIfMissing(path, marks.mostPrivateFile()),
                     StandardOpenOption.CREATE,
                     StandardOpenOption.READ,
                     StandardOpenOption.WRITE);

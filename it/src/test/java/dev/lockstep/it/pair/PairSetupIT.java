@@ -15,6 +15,7 @@ import dev.lockstep.it.vm.VmRig;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.attribute.PosixFilePermissions;
+import java.util.List;
 import java.util.Random;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
@@ -48,9 +49,11 @@ class PairSetupIT {
             network.run("ip", "link", "set", "lo", "up").expectSuccess();
             String init = "colo init --name vm1 --disk a.raw --peer-disk b.raw 127.0.0.1 127.0.0.2";
             assertTrue(run(network, init).expectSuccess().output().contains("lockstep colo promote vm1\n"));
-            assertEquals(
-                    "rw-------",
-                    PosixFilePermissions.toString(Files.getPosixFilePermissions(directory.resolve("vm1.psk"))));
+            for (String file : List.of("vm1.psk", "vm1.pair")) {
+                assertEquals(
+                        "rw-------",
+                        PosixFilePermissions.toString(Files.getPosixFilePermissions(directory.resolve(file))));
+            }
             assertTrue(run(network, init).expectErrorLine().contains("vm1.pair exists"));
             run(network, init.replace("vm1", "vm2")).expectSuccess();
             assertTrue(Files.readString(directory.resolve("vm2.pair")).contains("listen = 127.0.0.1:10823"));
