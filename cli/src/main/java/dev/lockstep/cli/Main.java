@@ -96,7 +96,8 @@ public final class Main implements Callable<Integer> {
             List.of("nbd", "info", "copy", "img", "io", "daemon", STORAGE_DAEMON);
 
     /// The commands whose sockets are private under any umask.
-    private static final List<String> PRIVATE_COMMANDS = List.of("nbd", "daemon", STORAGE_DAEMON, "backup");
+    private static final List<String> PRIVATE_COMMANDS =
+            List.of("nbd", "daemon", STORAGE_DAEMON, "backup", "colo", "vm", "hub", "agent");
 
     /// The commands that accept a server's command line in brackets.
     private static final List<String> BRACKET_COMMANDS = List.of("info", "copy");

@@ -73,6 +73,12 @@ final class AttachCommand implements Callable<Integer> {
                     "How long requests wait while no node can serve them, before they fail with EIO. The start waits as long. Default: 120.")
     private Duration clientTimeout = NodeOptions.CLIENT_TIMEOUT_DEFAULT;
 
+    @Option(
+            names = "--insecure",
+            description = "Allow --export and --monitor addresses that other hosts can reach without TLS."
+                    + " Default: as in the configuration file.")
+    private boolean insecure;
+
     @Mixin
     private VhostUserOption vhostUser = new VhostUserOption();
 
@@ -101,6 +107,8 @@ final class AttachCommand implements Callable<Integer> {
         if (!clientTimeout.isPositive()) {
             throw new UsageError("--client-timeout must be greater than zero");
         }
+        String configured = files.getFirst().get("--insecure");
+        checkAddresses(credentials.isOn() || insecure || (configured != null && OptionFile.isOn(configured)));
         socketAccess.check(export instanceof Address.Unix);
         return ServerProcess.run(spec.qualifiedName(), () -> {
             AttachedVolume volume = AttachedVolume.start(
@@ -140,6 +148,17 @@ final class AttachCommand implements Callable<Integer> {
                     .formatted(files.getFirst()));
         }
         return List.copyOf(byMonitor.values());
+    }
+
+    private void checkAddresses(boolean isProtectedOrAllowed) {
+        try {
+            PairTls.checkPrivate("--export", export, isProtectedOrAllowed);
+            if (monitor != null) {
+                PairTls.checkPrivate("--monitor", monitor, isProtectedOrAllowed);
+            }
+        } catch (IllegalArgumentException e) {
+            throw new UsageError(String.valueOf(e.getMessage()));
+        }
     }
 
     private static Address address(ServerConfig file, String key) {

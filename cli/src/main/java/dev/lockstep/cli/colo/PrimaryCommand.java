@@ -29,7 +29,7 @@ import picocli.CommandLine.Spec;
             "",
             "Example:",
             "  lockstep colo primary --name vm1 --disk P.raw --mode sync --sync full \\",
-            "      --secondary nbd://127.0.0.1:10809/vm1 --secondary-monitor 127.0.0.1:4444 \\",
+            "      --secondary 'nbd+unix:///vm1?socket=S.repl' --secondary-monitor unix:S.mon \\",
             "      --export unix:/run/vm1.sock --monitor unix:/run/vm1.mon"
         })
 final class PrimaryCommand implements Callable<Integer> {

@@ -35,7 +35,7 @@ import picocli.CommandLine.Spec;
             "",
             "Example:",
             "  lockstep colo secondary --name vm1 --disk S.raw --mode sync \\",
-            "      --listen 127.0.0.1:10809 --export unix:/run/vm1.sock --monitor 127.0.0.1:4444"
+            "      --listen unix:S.repl --export unix:S.sock --monitor unix:S.mon"
         })
 final class SecondaryCommand implements Callable<Integer> {
     @Mixin

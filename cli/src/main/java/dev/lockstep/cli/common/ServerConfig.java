@@ -40,6 +40,7 @@ public final class ServerConfig {
             "--tls-psk",
             "--tls-username",
             "--tls-hostname",
+            "--insecure",
             "--control",
             "--export",
             "--pool",

@@ -118,7 +118,7 @@ public final class DaemonCommand implements Callable<Integer> {
     private List<String> trace = new ArrayList<>();
 
     @Mixin
-    private MetricsOption metrics = MetricsOption.privateWithoutHost();
+    private MetricsOption metrics = new MetricsOption();
 
     @Spec
     @SuppressWarnings("NullAway.Init")

@@ -165,14 +165,11 @@ public final class AgentCommand implements Callable<Integer> {
     public Integer call() throws IOException, InterruptedException {
         socketAccess.check(export instanceof Address.Unix);
         PairTls tls = tlsOptions.tls();
-        for (Address address : monitor == null ? List.of(export) : List.of(export, monitor)) {
-            if (!insecure && !tls.isOn() && !address.isLoopback()) {
-                throw new UsageError(
-                        "%s can be reached from other hosts without encryption or authentication.".formatted(address)
-                                + " Use a loopback address, configure TLS, or pass --insecure");
-            }
-        }
         try {
+            PairTls.checkPrivate("--export", export, insecure || tls.isOn());
+            if (monitor != null) {
+                PairTls.checkPrivate("--monitor", monitor, insecure || tls.isOn());
+            }
             AgentOptions options = AgentOptions.of(name, hub, tls.client(hub), freezeHook, insecure);
             tls.check();
             return ServerProcess.run(spec.qualifiedName(), () -> start(options, tls));

@@ -6,7 +6,6 @@ import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cli.server.MetricsOption;
 import dev.lockstep.cli.server.Reachable;
 import dev.lockstep.cli.server.ServerProcess;
-import dev.lockstep.colo.PairTls;
 import dev.lockstep.metrics.DiskHealth;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdProtocol;
@@ -79,15 +78,15 @@ final class HubServeCommand implements Callable<Integer> {
     @Option(
             names = "--listen",
             paramLabel = "ADDRESS",
-            description = "The address for agents. Default: port 10810, on all interfaces with TLS or --insecure, "
-                    + "otherwise on loopback.")
+            description = "The address for agents. Default: port 10810, on all interfaces with TLS or --insecure. "
+                    + "Otherwise it is on loopback, and admits only the hub's user and root.")
     private @Nullable Address listen;
 
     @Option(
             names = "--export",
             paramLabel = "ADDRESS",
-            description = "The address for NBD clients. Default: port 10809, on the same interfaces as the default of "
-                    + "--listen.")
+            description = "The address for NBD clients. Default: port 10809, for the same hosts and users as the "
+                    + "default of --listen.")
     private @Nullable Address export;
 
     @Mixin
@@ -113,7 +112,8 @@ final class HubServeCommand implements Callable<Integer> {
     }
 
     private ServerProcess.Server start(HubOptions options) throws IOException {
-        Hub hub = Hub.start(options);
+        boolean isPrivate = !admitsOtherHosts();
+        Hub hub = Hub.start(options, new Hub.OwnUserOnly(isPrivate && listen == null, isPrivate && export == null));
         Sides.printPort(spec.qualifiedName(), "--listen", options.agents(), String.valueOf(hub.agentAddress()));
         DiskHealth health = new DiskHealth();
         metrics.serve(
@@ -132,8 +132,7 @@ final class HubServeCommand implements Callable<Integer> {
                     "--space %d is in bytes, and would delete all older recovery points. Add a unit, as in %dG"
                             .formatted(space.count(), space.count()));
         }
-        PairTls tls = monitor.tls();
-        String host = insecure || tls.isOn() ? Address.Tcp.ANY_HOST : "127.0.0.1";
+        String host = admitsOtherHosts() ? Address.Tcp.ANY_HOST : "127.0.0.1";
         return UsageError.checked(() -> new HubOptions(
                         directory,
                         span(keep),
@@ -141,9 +140,13 @@ final class HubServeCommand implements Callable<Integer> {
                         or(listen, host, Protocol.PORT),
                         or(export, host, NbdProtocol.DEFAULT_PORT),
                         monitor.address().absolute(),
-                        tls,
+                        monitor.tls(),
                         maxLag)
                 .checked(insecure));
+    }
+
+    private boolean admitsOtherHosts() {
+        return insecure || monitor.tls().isOn();
     }
 
     private static Address or(@Nullable Address given, String host, int port) {

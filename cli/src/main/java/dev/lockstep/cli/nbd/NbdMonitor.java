@@ -38,7 +38,7 @@ final class NbdMonitor implements Closeable {
     private @Nullable Address address;
 
     @Mixin
-    private MetricsOption metrics = MetricsOption.privateWithoutHost();
+    private MetricsOption metrics = new MetricsOption();
 
     private @Nullable Running running;
     private StartNodes.@Nullable Origin origin;

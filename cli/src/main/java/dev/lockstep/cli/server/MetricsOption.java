@@ -18,7 +18,7 @@ public final class MetricsOption {
             paramLabel = "[HOST:]PORT",
             description =
                     "Serve a status page, Prometheus metrics (/metrics) and a health check"
-                            + " (/healthz) over HTTP. The default HOST is 127.0.0.1; nbd and daemon then admit only their own user and root.")
+                            + " (/healthz) over HTTP. Without HOST, it listens on 127.0.0.1 and admits only the server's user and root.")
     private Address.@Nullable Tcp place;
 
     private volatile @Nullable MetricsServer running;
@@ -26,15 +26,6 @@ public final class MetricsOption {
     @Spec(Spec.Target.MIXEE)
     @SuppressWarnings("NullAway.Init")
     private CommandSpec command;
-
-    private boolean isPrivateWithoutHost;
-
-    /// Returns an option that admits only the server's user and root if it is given only a port.
-    public static MetricsOption privateWithoutHost() {
-        MetricsOption option = new MetricsOption();
-        option.isPrivateWithoutHost = true;
-        return option;
-    }
 
     private boolean hasHost() {
         return command.findOption(NAME).originalStringValues().getLast().contains(":");
@@ -71,7 +62,7 @@ public final class MetricsOption {
             return;
         }
         try {
-            MetricsServer server = new MetricsServer(place, monitor, isPrivateWithoutHost && !hasHost());
+            MetricsServer server = new MetricsServer(place, monitor, !hasHost());
             running = server;
             if (place.takesFreePort()) {
                 System.err.printf(

@@ -69,6 +69,7 @@ public final class NodeHost implements Nodes {
             boolean insecure,
             ArbiterOptions arbiter) {
         public Options {
+            OptionRules.checkPrivate("--export", export, insecure || tls.isOn());
             OptionRules.checkPrivate("--listen", listen, insecure || tls.isOn());
             OptionRules.checkPrivate("--monitor", monitor, insecure || tls.isOn());
         }

@@ -36,6 +36,7 @@ final class NodeOptionRules {
     }
 
     static void checkAddresses(NodeOptions options, boolean protectedOrAllowed) {
+        OptionRules.checkPrivate("--export", options.export, protectedOrAllowed);
         OptionRules.checkPrivate("--monitor", options.monitor, protectedOrAllowed);
         OptionRules.checkDistinct("--export", options.export, "--monitor", options.monitor);
         if (options.listen != null) {

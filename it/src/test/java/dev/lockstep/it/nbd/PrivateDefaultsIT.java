@@ -59,6 +59,31 @@ class PrivateDefaultsIT {
     }
 
     @Test
+    void a_hub_without_an_address_admits_only_its_user() {
+        try (Namespace host = new Namespace()) {
+            run(host, """
+                    umask 0
+                    trap 'cat log >&2; kill $(jobs -p); wait' EXIT
+                    mkfifo ready
+                    start() { $lockstep "$@" >ready 2>>log & read -r line <ready; }
+                    greet() { stranger timeout 20 bash -c 'exec 3<>/dev/tcp/127.0.0.1/10810; printf %064d 0 >&3; cat <&3'; }
+                    start hub serve --dir replicas --monitor unix:qmp --metrics 9810
+                    start agent --name vm1 --hub 127.0.0.1:10810 --disk disk.raw --export unix:guest
+                    test "$(stat -c %a qmp guest)" = $'755\n755'
+                    timeout 60 sh -c 'until nbdinfo --size nbd://127.0.0.1/vm1/vm1; do sleep 0.1; done'
+                    fails stranger nbdinfo --size nbd://127.0.0.1/vm1/vm1
+                    grep -e '--export 127.0.0.1:10809' log
+                    greet | grep -aq -e '--listen 127.0.0.1:10810'
+                    stranger curl -s http://127.0.0.1:9810/ | grep -e '--metrics 127.0.0.1:9810'
+                    for job in 2 1; do kill %$job; wait %$job; done
+                    start hub serve --dir replicas --monitor unix:qmp --listen 127.0.0.1:10810 --export 127.0.0.1:10809
+                    stranger nbdinfo --size nbd://127.0.0.1/vm1/vm1
+                    greet | fails grep -aq -e --listen
+                    """);
+        }
+    }
+
+    @Test
     void tls_opens_a_server_only_if_it_verifies_the_clients() {
         Certificates.create(directory, "ca");
         Certificates.create(directory, "server", "-addext", "basicConstraints=CA:false");

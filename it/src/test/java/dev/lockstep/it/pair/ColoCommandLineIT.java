@@ -61,6 +61,7 @@ class ColoCommandLineIT {
         }
         assertRefused("--insecure", pair.secondaryCommand("--listen", "0.0.0.0:0"));
         assertRefused("--insecure", pair.primaryCommand("--monitor", "[::]:0"));
+        assertRefused("--insecure", pair.primaryCommand("--export", "192.0.2.1:1"));
         assertRefused("must be equal", pair.primaryCommand("--secondary", "nbd://[::1]:1/other"));
         assertRefused("none or full", pair.primaryCommand("--sync", "half"));
         assertRefused("--state", pair.secondaryCommand("--disk", "/dev/null"));

@@ -258,8 +258,8 @@ final class Listeners {
                 Kind.USER,
                 ("rejected the NBD client %s: a server without an address admits only its own user and root on this"
                                 + " host. To admit every user of that client's host, pass --allow-from %s (allow-from"
-                                + " in the daemon), or use TLS")
-                        .formatted(host, host.replaceFirst("%.*", "")));
+                                + " in the daemon, --export 127.0.0.1:%d in a hub), or use TLS")
+                        .formatted(host, host.replaceFirst("%.*", ""), local.getPort()));
         return false;
     }
 

@@ -104,13 +104,13 @@ public final class NbdServer implements AutoCloseable {
         return new NbdServer(exports, options);
     }
 
-    /// Starts a server on a free loopback TCP port.
+    /// Starts a server on a free loopback TCP port. It admits only this process's user and root.
     ///
     /// @throws IOException if no port is free
     public static NbdServer serve(Export... exports) throws IOException {
         NbdServer server = start(Exports.of(exports));
         try {
-            server.listen(Address.loopback());
+            server.listen(Address.loopback(), IpFamilies.BOTH, /* isExplicit= */ false);
             return server;
         } catch (IOException e) {
             server.closeNow();

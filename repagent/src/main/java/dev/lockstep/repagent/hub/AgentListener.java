@@ -14,7 +14,9 @@ import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.MessageChannel;
 import dev.lockstep.repagent.Protocol;
 import dev.lockstep.repagent.RefusedException;
+import dev.lockstep.unix.SocketOwner;
 import java.io.IOException;
+import java.net.InetSocketAddress;
 import java.net.StandardSocketOptions;
 import java.nio.ByteBuffer;
 import java.nio.channels.ServerSocketChannel;
@@ -42,6 +44,7 @@ final class AgentListener implements AutoCloseable {
             Math.max(2, Runtime.getRuntime().maxMemory() / (2L * Protocol.DATA_BYTES_MAX));
 
     private final Hub hub;
+    private final boolean isPrivate;
     private final ListeningSockets listener;
     private final @Nullable SocketFile file;
     private final @Nullable ServerTls tls;
@@ -52,8 +55,10 @@ final class AgentListener implements AutoCloseable {
 
     private final FailureLog admission = FailureLog.ofAdmission();
 
-    AgentListener(Hub hub, HubOptions options) throws IOException {
+    /// @param isPrivate whether to admit only this process's user and root
+    AgentListener(Hub hub, HubOptions options, boolean isPrivate) throws IOException {
         this.hub = hub;
+        this.isPrivate = isPrivate;
         Address address = options.agents();
         this.tls = options.tls().server(address);
         this.listener = listen(address);
@@ -108,7 +113,7 @@ final class AgentListener implements AutoCloseable {
     private void serve(SocketChannel socket) {
         String machine = null;
         try (socket) {
-            if (socket.getRemoteAddress() instanceof java.net.InetSocketAddress) {
+            if (socket.getRemoteAddress() instanceof InetSocketAddress) {
                 socket.setOption(StandardSocketOptions.TCP_NODELAY, true);
                 KeepAlive.enable(socket);
             }
@@ -116,6 +121,7 @@ final class AgentListener implements AutoCloseable {
             String failure;
             int code = Message.Refused.OTHER;
             try {
+                checkUser(socket);
                 Message.Hello hello = hello(socket, channel);
                 machine = Protocol.NAME.matcher(hello.machine()).matches() ? hello.machine() : null;
                 failure = hub.machine(hello.machine()).agents().serve(hello, channel);
@@ -135,6 +141,16 @@ final class AgentListener implements AutoCloseable {
             Thread.currentThread().interrupt();
         } finally {
             connected.remove(socket);
+        }
+    }
+
+    private void checkUser(SocketChannel socket) throws IOException {
+        if (isPrivate
+                && socket.getRemoteAddress() instanceof InetSocketAddress client
+                && !SocketOwner.isOwnUserOrRoot(client, (InetSocketAddress) socket.getLocalAddress())) {
+            throw new IOException(("a hub without an address admits only its own user and root. To admit every user"
+                            + " of its host, start the hub with --listen %s, or use TLS")
+                    .formatted(address()));
         }
     }
 

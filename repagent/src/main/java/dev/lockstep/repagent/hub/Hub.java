@@ -12,6 +12,7 @@ import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.Exports;
 import dev.lockstep.nbd.Exports.Found;
+import dev.lockstep.nbd.IpFamilies;
 import dev.lockstep.nbd.server.ConnectionInfo;
 import dev.lockstep.nbd.server.NbdServer;
 import dev.lockstep.qmp.BuildVersion;
@@ -75,12 +76,24 @@ public final class Hub implements AutoCloseable {
         this.exports = NbdServer.start(new PointExports(), options.tls().serverOptions(options.exports()));
     }
 
+    /// The TCP listeners that admit only the hub's user and root, because the operator has given them no address.
+    ///
+    /// @hidden
+    public record OwnUserOnly(boolean agents, boolean exports) {}
+
     /// Opens the machines in the directory and starts to listen.
     public static Hub start(HubOptions options) throws IOException {
+        return start(options, new OwnUserOnly(false, false));
+    }
+
+    /// Starts a hub as [#start(HubOptions)] does, with listeners that may be private.
+    ///
+    /// @hidden
+    public static Hub start(HubOptions options, OwnUserOnly ownUserOnly) throws IOException {
         Hub hub = new Hub(options);
         boolean done = false;
         try {
-            hub.open();
+            hub.open(ownUserOnly);
             done = true;
             return hub;
         } finally {
@@ -90,7 +103,7 @@ public final class Hub implements AutoCloseable {
         }
     }
 
-    private void open() throws IOException {
+    private void open(OwnUserOnly ownUserOnly) throws IOException {
         LocalDirectory _ = LocalDirectory.open(options.directory());
         lock();
         opened.add(this::closeMachines);
@@ -107,8 +120,8 @@ public final class Hub implements AutoCloseable {
         }
         opened.add(exports);
         opened.add(exports::finishConnections);
-        Address _ = exports.listen(options.exports());
-        AgentListener agents = opened.add(new AgentListener(this, options));
+        Address _ = exports.listen(options.exports(), IpFamilies.BOTH, !ownUserOnly.exports());
+        AgentListener agents = opened.add(new AgentListener(this, options, ownUserOnly.agents()));
         agentAddress = agents.address();
         monitor.announce(MachineEvents.STATE_CHANGED);
         monitor.announce(MachineEvents.DAMAGE_FOUND);
