@@ -178,6 +178,13 @@ class ControlCommandsTest {
     }
 
     @Test
+    void attach_serves_other_hosts_only_with_tls_or_consent() throws IOException {
+        Path file = Files.writeString(
+                directory.resolve("vm1.pair"), "name = vm1\nmember = 127.0.0.1\nmember = 127.0.0.2\n");
+        assertHas("or pass --insecure", run("colo attach --config %s --export 192.0.2.1:1", file));
+    }
+
+    @Test
     void init_writes_a_file_for_each_of_three_hosts_only_with_an_arbiter() throws IOException {
         String init = "colo init --name %s --disk /a --peer-disk /b --peer-disk /c --dir %s alpha bravo charlie";
         assertHas("1 lockstep colo init: more than two hosts need an arbiter", run(init, "vm1", directory));

@@ -20,7 +20,7 @@ class HookRunnerTest {
     private Path directory;
 
     private void run(String script, Duration timeout) throws IOException, InterruptedException {
-        HookRunner.run(List.of("sh", "-c", script), Map.of("DIR", directory.toString()), timeout);
+        HookRunner.runShell(script, Map.of("DIR", directory.toString()), timeout);
     }
 
     @Test
@@ -30,6 +30,11 @@ class HookRunnerTest {
                 "exit status 3",
                 assertThrows(IOException.class, () -> run("exit 3", Duration.ofMinutes(1)))
                         .getMessage());
+    }
+
+    @Test
+    void the_text_of_a_command_is_not_in_the_process_list() throws Exception {
+        run("! grep -q hunter2 /proc/$$/cmdline", Duration.ofMinutes(1));
     }
 
     @Slow
