@@ -27,9 +27,9 @@ import java.util.function.Supplier;
 /// A block that is unreadable or does not match is fetched from the [BlockSource] and rewritten. If that fails, so does
 /// the read, with a [BadBlock] as its cause. A write of the whole block ends the fault.
 ///
-/// A flush does not sync the checksums. The caller marks a write-intent bitmap before each write, and calls [#sync]
-/// before it clears marks. After a crash the marked ranges are **unsettled**: a mismatch there is not damage, until
-/// [#settle] has computed their checksums again. The same holds for **unchecked** ranges until [#adopt].
+/// A flush writes the checksums, but does not sync them. The caller marks a write-intent bitmap before each write, and
+/// calls [#sync] before it clears marks. After a crash the marked ranges are **unsettled**: a mismatch there is not
+/// damage, until [#settle] has computed their checksums again. The same holds for **unchecked** ranges until [#adopt].
 ///
 /// @hidden
 public final class ChecksumDevice extends FilterDevice implements Resizable {

@@ -206,13 +206,20 @@ final class ChecksumStore {
         return flushFailed;
     }
 
-    /// Flushes the image. The checksums are synced only if a fault has ended, or a block has been lost.
+    /// Flushes the image, and writes its checksums to their file, so that they outlast the process. They are synced
+    /// only if a fault has ended, or a block has been lost.
     void flush() throws BlockException {
         flushImage();
         if (ledger.urgentChanges() != storedUrgentChanges) {
             // A full file system must not fail the flush. The header has its space.
             checksums.evictDirtyPages();
             sync(true);
+            return;
+        }
+        try {
+            checksums.writeDirtyPages();
+        } catch (BlockException _) {
+            // The data is durable. The pages stay in memory, and the next write-back or sync reports the failure.
         }
     }
 

@@ -67,6 +67,24 @@ class ChecksumDeviceTest extends ChecksumFixture {
     }
 
     @Test
+    void the_checksums_of_flushed_writes_outlast_the_process() throws BlockException {
+        marks = List.of(Extent.of(0, SIZE, Extent.Kind.DATA));
+        write(0, 1);
+        device.flush();
+        assertEquals(BlockCopy.Check.MATCHING, open().evidence().check(0, block(1)));
+        device.write(0, block(2), WriteFlag.DURABLE);
+        assertEquals(BlockCopy.Check.MATCHING, open().evidence().check(0, block(2)));
+    }
+
+    @Test
+    void a_full_checksum_file_fails_no_flush() throws BlockException {
+        file.fullFrom = 0;
+        device.write(0, block(1), WriteFlag.DURABLE);
+        assertEquals(0, device.integrity().uncheckedBytes());
+        assertTrue(device.needsWriteBack());
+    }
+
+    @Test
     void only_a_copy_that_matches_repairs_a_block() throws BlockException {
         write(0, 1);
         image.zero(0, SIZE, WriteFlag.UNMAP);

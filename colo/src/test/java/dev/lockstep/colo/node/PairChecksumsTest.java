@@ -226,6 +226,22 @@ class PairChecksumsTest {
         assertStored(BLOCK_BYTES, 2, 2);
     }
 
+    @Slow
+    @Test
+    void damage_to_a_flushed_write_is_repaired_after_both_nodes_were_killed() throws Exception {
+        startPair(SyncMode.NONE);
+        write(PRIMARY, 0, 1);
+        crashAll();
+        rot(PRIMARY, 0, 9);
+
+        startSecondary();
+        startPrimary(SyncMode.FULL);
+
+        assertEquals(1, read(PRIMARY, 0));
+        awaitChecksums();
+        assertStored(0, 1, 1);
+    }
+
     /// Like a block device, a server has no modification time.
     @Slow
     @Test

@@ -73,7 +73,10 @@ record Cell(Kind kind, Damage damage, Part part, Role role, Operation then) {
     enum Operation {
         /// All copies stop cleanly, and start again.
         RESTART,
+        /// All hosts lose power.
         CRASH_OF_ALL,
+        /// All processes are killed, and their hosts keep the unsynced writes.
+        KILL_OF_ALL,
         /// The host of the damaged copy loses power.
         CRASH,
         /// A secondary misses a write, and returns.
@@ -125,6 +128,7 @@ record Cell(Kind kind, Damage damage, Part part, Role role, Operation then) {
     private boolean hasOperation() {
         return switch (then) {
             case CRASH, CRASH_OF_PEER, SWITCHOVER -> !kind.isQuorum();
+            case KILL_OF_ALL -> !kind.isQuorum() && part == Part.DATA;
             case RESTART_ALONE -> !kind.isQuorum() && part == Part.BITMAP && role == Role.PRIMARY;
             case REVERT -> kind.hasMembers() || kind.hasCheckpoints();
             default -> true;

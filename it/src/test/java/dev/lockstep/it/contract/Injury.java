@@ -31,7 +31,7 @@ final class Injury implements AutoCloseable {
     private record Page(Path file, long offset, byte[] content) {}
 
     private static final byte[] ZEROES = new byte[BLOCK];
-    private static final long FIRST_CHECKSUM = 2 << 20;
+    static final int FIRST_CHECKSUM = 2 << 20;
 
     private final Cell cell;
     private final Redundancy disk;

@@ -20,7 +20,10 @@ enum Limit {
 
     /// The checksums of recent writes are not durable, so a damaged block looks like an unflushed write.
     TWO_COPIES_CRASH(
-            "Both of two hosts crash soon after a write", Clause.RIGHT_DATA, Clause.RIGHT_SNAPSHOT, Clause.DECIDED),
+            "Both of two hosts lose power soon after a write",
+            Clause.RIGHT_DATA,
+            Clause.RIGHT_SNAPSHOT,
+            Clause.DECIDED),
 
     /// Only the mark shows where an unflushed write may have reached one copy and not the other.
     LOST_MARK("A write-intent bitmap loses a mark in a crash", Clause.DECIDED, Clause.UNFLUSHED_WRITE),

@@ -58,6 +58,10 @@ final class Scenario implements Redundancy.Judge, Closeable {
     private final Redundancy disk;
     /// The two newest snapshots.
     private final SequencedMap<Nonce, byte[]> snapshots = new LinkedHashMap<>();
+
+    /// What a power cut may take from each copy.
+    private final Map<Integer, UnsyncedChecksums> unsynced = new LinkedHashMap<>();
+
     private byte[] content = new byte[SIZE];
     private byte[] checkpoint = content;
     private final Injury injury;
@@ -122,7 +126,9 @@ final class Scenario implements Redundancy.Judge, Closeable {
         restoreRoles();
         write(0, SIZE, WriteFlag.DURABLE);
         // With durable checksums, an older version of a block matches them after the crash.
-        if (cell.has(Part.DATA) && cell.has(Operation.CRASH, Operation.CRASH_OF_ALL) && random.nextBoolean()) {
+        if (cell.has(Part.DATA)
+                && cell.has(Operation.CRASH, Operation.CRASH_OF_ALL, Operation.KILL_OF_ALL)
+                && random.nextBoolean()) {
             disk.stop(disk.copies());
             disk.start();
             disk.recover();
@@ -150,6 +156,11 @@ final class Scenario implements Redundancy.Judge, Closeable {
             }
         }
         snapshots.keySet().forEach(id -> nodes().awaitSnapshot(id));
+        if (!cell.kind().isQuorum() && cell.has(Operation.CRASH, Operation.CRASH_OF_PEER, Operation.CRASH_OF_ALL)) {
+            for (int copy : disk.copies()) {
+                unsynced.put(copy, new UnsyncedChecksums(disk.host(copy).resolve("state.crc")));
+            }
+        }
         write(0, BLOCK, WriteFlag.DURABLE);
         // Rot and read errors may hit a block that the snapshot or the checkpoint still shares with the disk.
         if (cell.has(Damage.OLDER, Damage.DROPPED_WRITE) || random.nextBoolean()) {
@@ -171,7 +182,7 @@ final class Scenario implements Redundancy.Judge, Closeable {
             }
             case CRASH -> crash(List.of(cell.victim()));
             case CRASH_OF_PEER -> crash(List.of(1 - cell.victim()));
-            case CRASH_OF_ALL -> crash(disk.copies());
+            case CRASH_OF_ALL, KILL_OF_ALL -> crash(disk.copies());
             case RESYNC, RESTART_ALONE -> {
                 disk.stop(List.of(1));
                 write(LATER, BLOCK, WriteFlag.DURABLE);
@@ -214,16 +225,27 @@ final class Scenario implements Redundancy.Judge, Closeable {
         }
     }
 
-    /// Cuts the power of some hosts, of which one loses the writes that its image has not synced.
+    /// Kills some nodes. In a power cut, they lose unsynced checksums, and one loses the unsynced writes to its image.
     private void crash(List<Integer> copies) throws Exception {
         Path loser = disk.image(copies.get(random.nextInt(copies.size())));
         byte[] flushed = Arrays.copyOfRange(content, LATER, LATER + BLOCK);
         Redundancy.Step cut = () -> writeAndLose(loser, LATER, WriteFlag.NONE, () -> cutPower(copies));
-        if (snapshots.isEmpty()) {
+        if (cell.has(Operation.KILL_OF_ALL)) {
+            write(LATER, BLOCK, WriteFlag.NONE);
+            cutPower(copies);
+        } else if (snapshots.isEmpty()) {
             cut.run();
         } else {
             writeAndLose(loser, LOGGED, WriteFlag.DURABLE, cut);
         }
+        for (Map.Entry<Integer, UnsyncedChecksums> entry : unsynced.entrySet()) {
+            try (UnsyncedChecksums checksums = entry.getValue()) {
+                if (copies.contains(entry.getKey())) {
+                    checksums.lose(random);
+                }
+            }
+        }
+        unsynced.clear();
         injury.inflict();
         disk.start();
         if (random.nextBoolean()) {
@@ -514,6 +536,7 @@ final class Scenario implements Redundancy.Judge, Closeable {
     @Override
     public void close() throws IOException {
         injury.close();
+        unsynced.values().forEach(UnsyncedChecksums::close);
         disk.close();
     }
 
