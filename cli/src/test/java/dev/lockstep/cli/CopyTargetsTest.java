@@ -133,6 +133,17 @@ class CopyTargetsTest {
     }
 
     @Test
+    void a_new_overlay_protects_its_base_also_in_a_copied_directory() throws IOException {
+        runner.expect(0, "", "img convert -f raw -O qcow2 -B source -F raw @source @target");
+        Path copy = Files.createDirectory(directory.resolve("copy"));
+        for (String name : List.of("source", "source.overlays", "target")) {
+            Files.copy(directory.resolve(name), copy.resolve(name));
+        }
+        runner.expect(1, "backing file of @target,", "img resize -f raw @source +1M");
+        runner.expect(1, "backing file of @copy/target,", "img resize -f raw @copy/source +1M");
+    }
+
+    @Test
     void a_file_in_use_is_not_replaced() throws IOException {
         try (FileDevice _ = FileDevice.open(FileOptions.of(Files.write(target, old)))) {
             runner.expect(1, "another program has this image open", "copy --force @source @target");

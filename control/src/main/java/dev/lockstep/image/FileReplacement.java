@@ -7,18 +7,21 @@ import dev.lockstep.block.file.SideFiles;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.open.BlankCheck;
 import dev.lockstep.block.open.Inherited;
+import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
+import dev.lockstep.block.open.OriginRecord;
+import dev.lockstep.unix.MountTable;
 import java.io.IOException;
-import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardCopyOption;
+import java.util.Objects;
 import org.jspecify.annotations.Nullable;
 
-/// Replaces a regular file that has data with a complete copy, which is written to `.NAME.partial` beside it.
+/// Gives a regular file's name to a copy only when that is complete. The copy is written to `.NAME.partial` beside it.
 ///
-/// The old file stays open under its image lock until [#close]. That excludes servers and other replacements, so a
-/// temporary file that exists is the remainder of a killed command. The calls block.
+/// An old file stays open under its image lock until [#close]. That excludes servers and other replacements. For a new
+/// name, the temporary file's own image lock excludes other copies. The calls block.
 ///
 /// @hidden
 public final class FileReplacement implements AutoCloseable {
@@ -27,35 +30,42 @@ public final class FileReplacement implements AutoCloseable {
 
     private final NewFile file;
     private final Path path;
-    private final OpenImage old;
+
+    /// Null if the file does not exist.
+    private final @Nullable OpenImage old;
 
     /// From then on the lock no longer covers the name, so the temporary file may be another command's.
     private volatile boolean isRenamed;
 
-    private FileReplacement(NewFile file, Path path, OpenImage old) {
+    private FileReplacement(NewFile file, Path path, @Nullable OpenImage old) {
         this.file = file;
         this.path = path;
         this.old = old;
     }
 
-    /// Locks a file whose replacement is forced, and creates its temporary file.
+    /// Creates the temporary file for a missing file, or for one whose replacement is forced.
     ///
     /// @param hasBacking whether the new image names a backing file
-    /// @return null if the file is not replaced in this way, and [NewFile#create] decides whether to overwrite it
+    /// @return null if the file is written directly, and [NewFile#create] decides whether to overwrite it
     public static @Nullable FileReplacement begin(NewFile file, NewImage image, boolean hasBacking, NeededFiles needed)
             throws IOException {
         Path path = file.path();
-        if (!file.check().isForced() || path == null || !Files.isRegularFile(path) || isMountPoint(path)) {
+        if (path != null && Files.notExists(path)) {
+            FileReplacement creation = new FileReplacement(file, path, null);
+            return creation.beginNew(image, hasBacking, needed) ? creation : null;
+        }
+        if (!file.check().isForced() || path == null || !isReplaceable(path)) {
             return null;
         }
-        FileReplacement replacement = new FileReplacement(file, path, file.open());
+        OpenImage old = file.open();
+        FileReplacement replacement = new FileReplacement(file, path, old);
         boolean done = false;
         try {
-            Gate content = replacement.old.connect(true);
+            Gate content = old.connect(true);
             if (BlankCheck.isBlank(content, /* needsProof= */ true)) {
                 return null;
             }
-            boolean _ = file.admit(replacement.old, content, needed);
+            boolean _ = file.admit(old, content, needed);
             replacement.requireRenamable(image, hasBacking);
             replacement.createTemporary();
             done = true;
@@ -64,6 +74,23 @@ public final class FileReplacement implements AutoCloseable {
             if (!done) {
                 replacement.close();
             }
+        }
+    }
+
+    /// Returns false if there can be no temporary file. The direct creation then succeeds, or reports the cause.
+    private boolean beginNew(NewImage image, boolean hasBacking, NeededFiles needed) throws IOException {
+        if (Files.exists(temporaryOf(path))) {
+            // This fails unless its command has been killed.
+            try (OpenImage _ = temporary().open()) {
+                deleteTemporary(file);
+            }
+        }
+        try {
+            requireRenamable(image, hasBacking);
+            NewFile.createEmpty(temporaryOf(path), needed);
+            return true;
+        } catch (IOException _) {
+            return false;
         }
     }
 
@@ -77,11 +104,14 @@ public final class FileReplacement implements AutoCloseable {
         return file.resolveSibling("." + file.getFileName() + ".partial");
     }
 
+    /// Whether a path is that of a temporary file.
+    static boolean isTemporary(String path) {
+        return path.matches(".*/\\.[^/]+\\.partial");
+    }
+
     /// A FUSE export, or a file that is mounted into a container, cannot be renamed.
-    private static boolean isMountPoint(Path file) throws IOException {
-        String field = " %s ".formatted(file.toRealPath().toString().replace(" ", "\\040"));
-        String mounts = new String(Files.readAllBytes(Path.of("/proc/self/mounts")), StandardCharsets.UTF_8);
-        return mounts.contains(field);
+    private static boolean isReplaceable(Path file) throws IOException {
+        return Files.isRegularFile(file) && MountTable.top(file.toRealPath()).isEmpty();
     }
 
     private void requireRenamable(NewImage image, boolean hasBacking) throws IOException {
@@ -96,7 +126,8 @@ public final class FileReplacement implements AutoCloseable {
                 throw refusal("the image has several files, and %s exists".formatted(other));
             }
         }
-        Path given = Path.of(old.image().filename());
+        Path given =
+                file.tree().find(filenameKey(file.tree())) instanceof Option.Text(String name) ? Path.of(name) : path;
         if (namesFiles && !Files.isSameFile(given.resolveSibling("."), path.resolveSibling("."))) {
             throw refusal("it is a link to another directory, and the image names further files");
         }
@@ -138,21 +169,32 @@ public final class FileReplacement implements AutoCloseable {
 
     /// Adds the state of the old file and the remedy to a failure of the copy.
     public IOException explain(IOException failure) {
+        if (old == null) {
+            return failure;
+        }
         String remedy = FileErrors.isLackOfSpace(failure)
                 ? ". Free space for both files, or pass %s to overwrite it".formatted(IN_PLACE)
                 : "";
         return new IOException("%s; %s is unchanged%s".formatted(FileErrors.describe(failure), path, remedy), failure);
     }
 
-    /// Gives the copy the old file's name. The caller has flushed and closed the copy.
+    /// Gives the copy its name. The caller has flushed and closed the copy.
     public void rename() throws IOException {
+        if (old == null && Files.exists(path)) {
+            throw new IOException(
+                    "cannot create %s: another program has created it during the copy. Choose another target"
+                            .formatted(path));
+        }
         Files.move(temporaryOf(path), path, StandardCopyOption.ATOMIC_MOVE);
         isRenamed = true;
     }
 
     /// Deletes the side files that describe the old disk, and makes the [#rename] durable.
     public void finish() throws IOException {
-        NewFile.forgetDisk(old);
+        try (OpenImage renamed = old == null ? file.open() : null) {
+            NewFile.forgetDisk(Objects.requireNonNullElse(old, renamed));
+        }
+        OriginRecord.move(temporaryOf(path), path);
         file.syncDirectoryOf(path);
     }
 

@@ -352,7 +352,8 @@ public record NewFile(String name, Options tree, Inherited inherited, BlankCheck
     }
 
     /// Creates an empty file with the access rights of its sources. Under a link with QEMU's name, the umask decides.
-    private static void createEmpty(Path file, NeededFiles needed) throws IOException {
+    static void createEmpty(Path file, NeededFiles needed) throws IOException {
+        requireOutsideDev(file);
         if (QemuLink.isUsed()) {
             FileCalls.run(() -> Files.createFile(file));
         } else {
@@ -379,7 +380,6 @@ public record NewFile(String name, Options tree, Inherited inherited, BlankCheck
             return () -> {};
         }
         try {
-            requireOutsideDev(path);
             createEmpty(path, needed);
             syncDirectoryOf(path);
             return () -> FileCalls.run(() -> Files.deleteIfExists(path));

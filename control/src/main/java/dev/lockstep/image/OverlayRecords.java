@@ -207,9 +207,8 @@ public final class OverlayRecords implements NamePolicy.Records {
         }
         if (backing != null) {
             addOrWarn(referrer, ImageName.relativeTo(filename, backing));
-            List<String> named = List.of(new File(filename).getAbsolutePath());
-            if (!ImageName.hasProtocol(filename) && new File(filename).isFile() && !named.equals(referrer.places())) {
-                // The image is in a temporary file, which will replace the named one.
+            if (!ImageName.hasProtocol(filename) && referrer.places().stream().anyMatch(FileReplacement::isTemporary)) {
+                List<String> named = List.of(new File(filename).getAbsolutePath());
                 addOrWarn(new Referrer(named, referrer.token()), ImageName.relativeTo(filename, backing));
             }
         }

@@ -200,6 +200,13 @@ public final class OriginRecord {
         });
     }
 
+    /// Lets `IMAGE.origin` follow an image that has been renamed.
+    public static void move(Path from, Path to) throws IOException {
+        if (Files.exists(Path.of(from + ".origin"))) {
+            Files.move(Path.of(from + ".origin"), Path.of(to + ".origin"));
+        }
+    }
+
     /// Returns the recorded versions by name. The header overrules `IMAGE.origin`, which may be another image's.
     private static Map<String, HttpFileVersion> read(Node image) throws BlockException {
         if (extension(image, LINES).hasRemaining()) {

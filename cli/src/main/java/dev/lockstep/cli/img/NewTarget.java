@@ -22,7 +22,8 @@ import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 
-/// The image that a copy creates. If the copy fails, new files are deleted, and a file with data is unchanged.
+/// The image that a copy creates. A new file gets its name, and a file with data is replaced, only when the copy is
+/// complete.
 ///
 /// @param cache the cache mode, with which `unsafe` omits the flushes
 /// @param needed the files of the sources
@@ -132,9 +133,5 @@ public record NewTarget(NewImage image, ImageSpec spec, String cache, boolean ha
         return image instanceof NewQcow2 qcow2
                 && qcow2.options().preallocation() != Preallocation.OFF
                 && !qcow2.options().dataFileRaw();
-    }
-
-    boolean isEncrypted() {
-        return image.isEncrypted();
     }
 }

@@ -138,13 +138,13 @@ final class TargetArguments {
         NewImage image = NewImage.of(
                 new NewImage.Request(formatName(), options, source.disk().size(), backing, backingFormat),
                 new NewBacking(spec.text(), false, spec.objects(), source.needed()));
-        NewTarget target = new NewTarget(image, spec, cache, hasBacking(), source.needed());
-        if (!decrypt && !target.isEncrypted()) {
+        if (!decrypt && !image.isEncrypted()) {
             for (Node each : source.images()) {
                 EncryptionRule.checkPlainTarget(each, spec.text(), KEEP_ENCRYPTION);
             }
         }
-        target.write(source.disk(), overwrite, interruption, filling);
+        new NewTarget(image, spec, cache, hasBacking(), source.needed())
+                .write(source.disk(), overwrite, interruption, filling);
     }
 
     private void checkExisting(Source source, Target target) throws IOException {

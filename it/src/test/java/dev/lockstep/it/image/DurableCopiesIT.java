@@ -52,7 +52,8 @@ class DurableCopiesIT {
     void a_command_syncs_its_file_and_the_directory(String command) throws IOException {
         String calls = trace(command);
         assertTrue(calls.contains("fsync " + directory.toRealPath() + "\n"), calls);
-        assertEquals(calls.lastIndexOf(" " + target), calls.lastIndexOf("sync " + target) + "sync".length(), calls);
+        Path written = command.contains("create") || command.contains(">") ? target : temporary;
+        assertEquals(calls.lastIndexOf(" " + written), calls.lastIndexOf("sync " + written) + "sync".length(), calls);
     }
 
     @ParameterizedTest
@@ -94,12 +95,51 @@ class DurableCopiesIT {
         assertFalse(Files.exists(temporary));
     }
 
-    /// Starts a copy that has written data, and waits for more from its standard input.
+    @Test
+    void a_new_file_has_no_name_until_it_is_complete() throws Exception {
+        String[] repeat = {"copy", directory + "/source", target.toString()};
+        Process copy = beginCopy();
+        try {
+            String error = Tool.run(repeat).expectErrorLine();
+            assertTrue(error.contains("another program has this image open"), error);
+        } finally {
+            copy.destroyForcibly().waitFor();
+        }
+        assertFalse(Files.exists(target));
+        assertTrue(Files.exists(temporary));
+
+        Tool.succeed(repeat);
+        assertArrayEquals(data, Files.readAllBytes(target));
+        assertFalse(Files.exists(temporary));
+    }
+
+    @Test
+    void a_file_that_appears_during_a_copy_is_kept() throws Exception {
+        Process copy = beginCopy();
+        try {
+            Files.writeString(target, "another program's");
+            copy.getOutputStream().close();
+            assertEquals(1, copy.waitFor());
+        } finally {
+            copy.destroyForcibly();
+        }
+        String error = Files.readString(directory.resolve("log"));
+        assertTrue(error.contains("another program has created it"), error);
+        assertEquals("another program's", Files.readString(target));
+        assertFalse(Files.exists(temporary));
+    }
+
     private Process beginReplacement() throws IOException {
         Files.writeString(target, "yesterday");
-        Process copy = new ProcessBuilder(Lockstep.ROOT + "/lockstep", "copy", "--force", "-", target.toString())
-                .redirectError(directory.resolve("log").toFile())
-                .start();
+        return beginCopy();
+    }
+
+    /// Starts a copy that has written data, and waits for more from its standard input.
+    private Process beginCopy() throws IOException {
+        ProcessBuilder builder =
+                new ProcessBuilder(Lockstep.ROOT + "/lockstep", "copy", "--force", "-", target.toString());
+        builder.environment().put("LOCKSTEP_NO_BUILD", "1");
+        Process copy = builder.redirectError(directory.resolve("log").toFile()).start();
         OutputStream input = copy.getOutputStream();
         input.write(data);
         input.flush();
@@ -109,7 +149,9 @@ class DurableCopiesIT {
 
     /// Runs a command, and returns a line `CALL FILE` for each change and each sync.
     private String trace(String command) throws IOException {
-        String strace = "strace -f --seccomp-bpf -y -o calls -e trace=%s,%s".formatted(Fault.WRITES, Fault.SYNCS);
+        // Otherwise strace would also wait for the training of the start-up caches.
+        String strace = "LOCKSTEP_NO_BUILD=1 strace -f --seccomp-bpf -y -o calls -e trace=%s,%s"
+                .formatted(Fault.WRITES, Fault.SYNCS);
         Peer.run("sh", "-c", "cd %s && %s %s/lockstep %s".formatted(directory, strace, Lockstep.ROOT, command))
                 .expectSuccess();
         return Files.readString(directory.resolve("calls")).replaceAll("(?m)^\\d+ +(\\w+)\\(\\d+<([^>]*)>.*$", "$1 $2");

@@ -55,6 +55,7 @@ class HungToolsIT {
             assertEquals(status, tool.exitValue(), output);
             assertEquals(waits, output.contains("interrupted, and its I/O has not ended"), output);
             assertFalse(Files.exists(directory.resolve("out")));
+            assertFalse(Files.exists(directory.resolve(".out.partial")));
         } finally {
             server.destroyForcibly();
             if (tool != null) {

@@ -227,11 +227,12 @@ class ImgCopyIT {
         String target = path("ours").toString();
         Process converting =
                 Lockstep.launch(path("said"), ("img convert -S 0 -r 50M -O qcow2 " + source + " " + target).split(" "));
-        await().atMost(Duration.ofMinutes(1))
-                .until(() -> Files.exists(path("ours")) && Files.size(path("ours")) > 1 << 20);
+        Path written = path(there ? "ours" : ".ours.partial");
+        await().atMost(Duration.ofMinutes(1)).until(() -> written.toFile().length() > 1 << 20);
         Peer.run("kill", "-INT", Long.toString(converting.pid())).expectSuccess();
         assertEquals(130, converting.waitFor(), () -> transcript());
         assertEquals(there, Files.exists(path("ours")));
+        assertEquals(there, Files.exists(written));
     }
 
     private String transcript() {

@@ -154,7 +154,7 @@ class ImgWorkflowIT {
                 "4M",
                 directory.resolve("source").toString(),
                 directory.resolve("copy").toString());
-        await().atMost(Duration.ofMinutes(1)).until(() -> Files.exists(directory.resolve("copy")));
+        await().atMost(Duration.ofMinutes(1)).until(() -> Files.exists(directory.resolve(".copy.partial")));
         Peer.run("kill", "-USR1", Long.toString(copying.pid())).expectSuccess();
         assertEquals(0, copying.waitFor(), () -> "see " + directory.resolve("log"));
         String log = Files.readString(directory.resolve("log"));

@@ -224,7 +224,7 @@ class CopyIT {
             Path logFile = directory.resolve("said");
             Process copying = Lockstep.launch(
                     logFile, "copy", "--no-extents", "--allocated", "-C1", "-R1", from.uri(), result.toString());
-            await().atMost(Duration.ofMinutes(1)).until(() -> kibibytes(result) > 0);
+            await().atMost(Duration.ofMinutes(1)).until(() -> kibibytes(directory.resolve(".result.raw.partial")) > 0);
             from.process().destroyForcibly();
             assertEquals(1, copying.waitFor());
             List<String> lines = Files.readAllLines(logFile);
