@@ -134,7 +134,7 @@ public final class MappingLog {
     /// Replays the log of a killed process, and starts to log if the image is writable. An image outside a graph has
     /// no log.
     public void open(Owner format, boolean readOnly) throws BlockException {
-        Node node = Node.behind(image);
+        Node node = image.node();
         if (node == null || VOLATILE_DRIVERS.contains(node.driver()) || Simulation.isActive()) {
             return;
         }
@@ -264,7 +264,7 @@ public final class MappingLog {
             try {
                 where.create(path);
                 exists = true;
-                return new MappingLogFile(path, where.origin(), token, servers);
+                return new MappingLogFile(path, where.origin(token), token, servers);
             } catch (IOException e) {
                 boolean _ = exists && path.toFile().delete();
                 failure = e;

@@ -42,22 +42,37 @@ final class MappingLogReader {
 
     /// Returns the changes to replay, oldest first. For a writer, it also deletes the logs that have none.
     List<Change> read() throws BlockException {
-        boolean isMissing = token != 0;
-        for (Path path : site.paths()) {
-            if (Files.exists(path, NOFOLLOW_LINKS)) {
-                isMissing = false;
-                List<Change> changes = readOrRefuse(path);
-                if (!changes.isEmpty()) {
-                    found = path;
-                    return changes;
-                }
+        List<Path> logs = site.paths().stream()
+                .filter(it -> Files.exists(it, NOFOLLOW_LINKS))
+                .toList();
+        if (logs.isEmpty() && token != 0) {
+            logs = findCopiedLog();
+        }
+        for (Path path : logs) {
+            List<Change> changes = readOrRefuse(path);
+            if (!changes.isEmpty()) {
+                found = path;
+                return changes;
             }
         }
-        if (isMissing) {
-            hasLoss = true;
-            LOG.atLevel(readOnly ? Level.INFO : Level.WARN)
-                    .log("{}: it was not closed and has no mapping log; unflushed writes may be lost", description);
+        return List.of();
+    }
+
+    /// Returns the log that has been copied together with the image, or else reports the loss.
+    private List<Path> findCopiedLog() {
+        try {
+            for (Path path : site.strayLogs()) {
+                Contents log = site.isTrusted(path) ? MappingLogFile.read(path) : null;
+                if (log != null && log.token() == token) {
+                    return List.of(path);
+                }
+            }
+        } catch (IOException e) {
+            LOG.debug("{}: cannot search its directory: {}", description, e.toString());
         }
+        hasLoss = true;
+        LOG.atLevel(readOnly ? Level.INFO : Level.WARN)
+                .log("{}: it was not closed and has no mapping log; unflushed writes may be lost", description);
         return List.of();
     }
 
@@ -105,11 +120,11 @@ final class MappingLogReader {
 
     /// Returns why a log must not be replayed, or null.
     private @Nullable String objection(Contents log) throws IOException {
-        if (log.origin() != site.origin()) {
-            return "the host has restarted, or the storage was attached again or replaced";
-        }
         if (log.token() != token) {
             return "another program has opened the image for writing, or it was replaced";
+        }
+        if (log.origin() != site.origin(token)) {
+            return "the host has restarted, or the storage was attached again or is another one";
         }
         Set<Long> servers = storage.servers();
         if (servers == null || !log.servers().containsAll(servers)) {
@@ -121,7 +136,9 @@ final class MappingLogReader {
         }
         // A new owner, mode or name leaves this time as it was.
         long modified = Files.getLastModifiedTime(image).toMillis();
-        return modified < log.earliestMillis() || modified > log.latestMillis()
+        // Another writer would have removed the token, so a later time then shows only a `touch` or a copy.
+        boolean hasOtherWriter = token == 0 && modified > log.latestMillis();
+        return modified < log.earliestMillis() || hasOtherWriter
                 ? "the image has been modified or replaced since"
                 : null;
     }

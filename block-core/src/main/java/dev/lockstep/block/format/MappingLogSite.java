@@ -14,9 +14,12 @@ import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.attribute.PosixFilePermissions;
+import java.util.ArrayList;
+import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import java.util.stream.Stream;
 import java.util.zip.CRC32;
 import java.util.zip.CRC32C;
 import org.jspecify.annotations.Nullable;
@@ -59,14 +62,18 @@ record MappingLogSite(
             return new MappingLogSite(image, device, identity, "lockstep-" + device + ".maplog", null);
         }
         long device = (long) Files.getAttribute(image, "unix:dev");
-        String end = Files.getAttribute(image, "unix:ino") + ".maplog";
-        return new MappingLogSite(
-                image, device, identity, "lockstep-" + device + "-" + end, image.resolveSibling(".lockstep-" + end));
+        String name = "lockstep-%s-%s.maplog".formatted(device, Files.getAttribute(image, "unix:ino"));
+        return new MappingLogSite(image, device, identity, name, logBeside(image));
+    }
+
+    private static Path logBeside(Path file) throws IOException {
+        return file.resolveSibling(
+                ".lockstep-%s.maplog".formatted(Files.getAttribute(file, "unix:ino", NOFOLLOW_LINKS)));
     }
 
     /// Skips the nodes that show the bytes of their file as they are.
     private static @Nullable Node belowFilters(Gate gate) {
-        Node node = Node.behind(gate);
+        Node node = gate.node();
         Gate child = node == null ? null : node.children().get("file");
         if (node == null || child == null) {
             return node;
@@ -108,6 +115,23 @@ record MappingLogSite(
         return beside == null ? List.of(shared) : List.of(beside, shared);
     }
 
+    /// Returns the logs in the image's directory that are named after none of its files, as in a copied directory.
+    List<Path> strayLogs() throws IOException {
+        List<Path> logs = new ArrayList<>();
+        Set<Path> owned = new HashSet<>();
+        try (Stream<Path> files = beside == null ? Stream.empty() : Files.list(beside.resolveSibling(""))) {
+            for (Path file : files.toList()) {
+                if (file.toString().endsWith(".maplog")) {
+                    logs.add(file);
+                } else if (Files.isRegularFile(file, NOFOLLOW_LINKS)) {
+                    owned.add(logBeside(file));
+                }
+            }
+        }
+        logs.removeAll(owned);
+        return logs;
+    }
+
     /// Returns the paths at which a log may be created, the best first.
     List<Path> newPaths() throws IOException {
         return isOn(IN_PLACE) ? paths() : List.of(paths().getLast());
@@ -143,9 +167,11 @@ record MappingLogSite(
     }
 
     /// Returns a number that changes with the image, and whenever the kernel may have lost its cached writes.
-    long origin() throws IOException {
+    ///
+    /// @param token unless it is 0, it identifies the image, and a copy on the same file system has this origin too
+    long origin(int token) throws IOException {
         String boot = Files.readString(Path.of("/proc/sys/kernel/random/boot_id"));
-        return hash(String.join(" ", boot, identity, attachment()));
+        return hash(String.join(" ", boot, token == 0 ? identity : Long.toString(number), attachment()));
     }
 
     static long hash(String text) {

@@ -43,7 +43,7 @@ record MappingLogStorage(Gate image, @Nullable Gate dataFile) {
     Set<Long> servers() throws IOException {
         Set<Long> servers = new HashSet<>();
         for (Gate leaf : leaves()) {
-            if (isLocalFile(Node.behind(leaf))) {
+            if (isLocalFile(leaf.node())) {
                 continue;
             }
             String handle = handleOf(siteOf(leaf));
@@ -60,7 +60,7 @@ record MappingLogStorage(Gate image, @Nullable Gate dataFile) {
     }
 
     private static @Nullable ImageSite siteOf(Gate leaf) {
-        Node node = Node.behind(leaf);
+        Node node = leaf.node();
         return node != null && node.bare() instanceof ImageSite.Provider export ? export.site() : null;
     }
 
@@ -93,7 +93,7 @@ record MappingLogStorage(Gate image, @Nullable Gate dataFile) {
 
     /// Omits a disconnected export, because a quorum marks the writes that such a child may lack.
     private static void addLeaves(Gate gate, List<Gate> leaves) {
-        Node node = Node.behind(gate);
+        Node node = gate.node();
         if (node != null && !node.children().isEmpty()) {
             node.children().values().forEach(child -> addLeaves(child, leaves));
         } else if (node == null || !isDisconnected(node)) {

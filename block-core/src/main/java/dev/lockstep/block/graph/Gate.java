@@ -63,8 +63,10 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
         return target.device();
     }
 
-    @Nullable
-    Node node() {
+    /// Returns the node behind this edge, or null if the gate is not part of a graph.
+    ///
+    /// @hidden
+    public @Nullable Node node() {
         return target.node();
     }
 

@@ -105,13 +105,6 @@ public final class Node {
                                 .toList();
     }
 
-    /// Returns the node behind an edge, or null if the gate is not part of a graph.
-    ///
-    /// @hidden
-    public static @Nullable Node behind(Gate gate) {
-        return gate.node();
-    }
-
     /// Records that the image in this node has lost unflushed writes when a process was killed, or would lose them.
     ///
     /// @hidden

@@ -1,6 +1,7 @@
 package dev.lockstep.it.image;
 
 import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -153,6 +154,36 @@ class KilledServerIT {
         Tool.succeed("img", "check", "-r", "all", renamed.toString());
         assertEquals(List.of(), logs());
         Tool.succeed("io", "-f", "qcow2", "-c", "read -P 7 1M 64k", renamed.toString());
+    }
+
+    @Slow
+    @ParameterizedTest
+    @ValueSource(
+            strings = {
+                "mv old new && touch new/disk",
+                "cp -a old new",
+                "cp -r old new",
+                "mkdir new && mv old/* old/.l* new"
+            })
+    void a_log_follows_its_qcow2_image(String administration) throws Exception {
+        String old = Files.createDirectory(directory.resolve("old")) + "/disk";
+        Tool.succeed("img", "create", "-f", "qcow2", old, Integer.toString(SIZE));
+        writeAndKill("qcow2", old);
+
+        Peer.run("sh", "-c", "cd %s && %s".formatted(directory, administration)).expectSuccess();
+        Tool.succeed("io", "-f", "qcow2", "-c", "read -P 7 1M 64k", directory + "/new/disk");
+        assertArrayEquals(
+                new String[] {"disk"}, directory.resolve("new").toFile().list());
+    }
+
+    @Slow
+    @Test
+    void a_copy_beside_the_image_does_not_take_its_log() throws Exception {
+        createAndKill("qcow2");
+        Path copy = Files.copy(Path.of(image()), directory.resolve("copy"));
+
+        Tool.succeed("io", "-f", "qcow2", "-c", "read -P 0 1M 64k", copy.toString());
+        Tool.succeed("io", "-f", "qcow2", "-c", "read -P 7 1M 64k", image());
     }
 
     @Slow
