@@ -48,7 +48,10 @@ public record TemplateExtension(String version, String checksum, String name) {
         }
         TemplateExtension stored = of(qcow2.header());
         boolean isWhole = stored.checksum.isEmpty() ? qcow2.size() >= backing.size() : stored.isOfSize(backing.size());
-        if (!isWhole && stored.name.equals(qcow2.header().backingFile())) {
+        // The commit of an enlarged overlay gives the template the overlay's size.
+        if (!isWhole
+                && qcow2.size() != backing.size()
+                && stored.name.equals(qcow2.header().backingFile())) {
             throw new BlockException(
                     BlockException.Kind.INVALID,
                     ("%s was created on a template of another size than its backing file, such as a partition of it."

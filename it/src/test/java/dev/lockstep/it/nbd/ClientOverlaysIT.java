@@ -181,6 +181,29 @@ class ClientOverlaysIT extends OnDemandFixture {
     }
 
     @Test
+    void a_process_with_two_anonymous_connections_gets_neither_overlay_after_a_break() throws IOException {
+        serveOverlays(false, template);
+        // The program's name makes the server recognise the process although it has two sockets.
+        Peer.run("bash", "-c", "exec -a qemu /usr/bin/python3 -c \"$0\" \"$1\"", """
+                    import nbd, sys
+                    other, old, new = nbd.NBD(), nbd.NBD(), nbd.NBD()
+                    other.connect_uri(sys.argv[1])
+                    old.connect_uri(sys.argv[1])
+                    old.pwrite(b'2' * 4096, 0)
+                    del old
+                    try:
+                        new.connect_uri(sys.argv[1])
+                        sys.exit('the server has admitted what may be either client')
+                    except nbd.Error as error:
+                        assert 'policy' in error.string, error
+                    assert other.pread(4096, 0) == bytes([1]) * 4096
+                    """, "nbd://127.0.0.1:" + port)
+                .expectSuccess();
+        // Only that process is rejected, and not its address.
+        assertHolds(connectByTcp(), 0, 1);
+    }
+
+    @Test
     void a_machine_that_reboots_gets_a_new_temporary_overlay_on_request() throws IOException {
         serveOverlays(false, "--discard-on-break", BREAKING_READ, template);
         for (String name : List.of("", "pc1")) {
@@ -336,6 +359,17 @@ class ClientOverlaysIT extends OnDemandFixture {
         stop();
         Tool.succeed("img", "commit", overlay.toString());
         Tool.succeed("io", "-r", "-f", "raw", "-c", "read -P 1 0 1M", "-c", "read -P 2 1M 4k", template.toString());
+    }
+
+    @Test
+    void an_enlarged_overlay_can_be_used_after_its_commit() throws IOException {
+        serveOverlays(true, "-f", "raw", template);
+        write(connectByTcp(), 0, 2);
+        stop();
+        String overlay = overlays.resolve(BY_ADDRESS).toString();
+        Tool.succeed("img", "resize", overlay, "+1M");
+        Tool.succeed("img", "commit", overlay);
+        Tool.succeed("io", "-c", "read -P 2 0 4k", "-c", "read -P 0 %d 1M".formatted(SIZE), overlay);
     }
 
     @Test
