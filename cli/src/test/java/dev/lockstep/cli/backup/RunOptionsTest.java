@@ -1,5 +1,6 @@
 package dev.lockstep.cli.backup;
 
+import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
@@ -84,6 +85,29 @@ class RunOptionsTest {
         assertEquals(List.of("000002-a.qcow2", "000004-a.qcow2"), backups.imageFiles());
         for (String file : backups.imageFiles()) {
             assertQemuReads(backups, file, key);
+        }
+    }
+
+    @Test
+    void an_encrypted_disk_below_another_node_is_stored_as_plain_text_only_on_request() throws Exception {
+        Backups backups = backups(SIZE);
+        try (ServedDisks disks = new ServedDisks(tempDir, "a.raw")) {
+            disks.execute("object-add", "{'qom-type': 'secret', 'id': 's', 'data': 'x'}");
+            String file = "{'driver': 'file', 'filename': '%s'}".formatted(Files.createFile(tempDir.resolve("luks")));
+            disks.execute(
+                    "blockdev-create",
+                    "{'job-id': 'j', 'options': {'driver': 'luks', 'size': 1048576, 'key-secret': 's', 'iter-time': 1, 'file': %s}}"
+                            .formatted(file));
+            await().until(() ->
+                    disks.execute("query-jobs", "{}").at("/0/status").asText().equals("concluded"));
+            disks.execute(
+                    "blockdev-add",
+                    "{'driver': 'raw', 'node-name': 'top', 'file': {'driver': 'luks', 'key-secret': 's', 'file': %s}}"
+                            .formatted(file));
+            String monitor = "--monitor=unix:" + tempDir.resolve("qmp");
+            backups.assertSucceeds("run", monitor, "--disk=a");
+            backups.assertFails("or --decrypt to allow that", "run", monitor, "--disk=top");
+            backups.assertSucceeds("run", monitor, "--disk=top", "--decrypt");
         }
     }
 
