@@ -2,6 +2,7 @@ package dev.lockstep.control;
 
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
@@ -40,6 +41,9 @@ class JobOutcomeTest extends DaemonFixture {
     private FaultDevice remote = new FaultDevice(new Gate(new MemoryDevice(4 * SIZE)));
     private int connections = 1;
 
+    /// Without the option, a stream has unflushed writes that a failure can lose.
+    private boolean hasMappingLog;
+
     @Test
     void a_stop_finishes_a_completed_mirror() throws Exception {
         startMirrorThatIsBehind();
@@ -76,6 +80,29 @@ class JobOutcomeTest extends DaemonFixture {
             remote.add(Fault.error(Kind.IO).on(Fault.Operation.FLUSH).times(1));
             assertThrows(IOException.class, target()::flush);
             finish(type);
+        }
+    }
+
+    /// This server's exports have no identity, so an image with the default options flushes each allocating write.
+    @Slow
+    @ParameterizedTest
+    @ValueSource(booleans = {true, false})
+    void a_stream_with_the_default_options_fails_only_if_its_own_flush_does(boolean isOwn) throws Exception {
+        hasMappingLog = true;
+        try (NbdServer _ = serve()) {
+            start("stream");
+            remote.add(Fault.error(Kind.IO).on(Fault.Operation.FLUSH).times(1));
+            if (isOwn) {
+                finish("stream");
+                return;
+            }
+            assertThrows(IOException.class, target()::flush);
+            run("block-job-set-speed", "{'device': 'j', 'speed': 0}");
+            assertEquals("", dismiss());
+            assertFalse(node("top").has("backing_file"));
+            assertEquals(7, read("e", 0));
+            assertEquals(7, read("e", LAST));
+            daemon.close();
         }
     }
 
@@ -261,8 +288,7 @@ class JobOutcomeTest extends DaemonFixture {
             }
             default -> {
                 assertEquals("", create("'driver': 'qcow2', 'file': 'target', 'size': " + 4 * SIZE));
-                // Otherwise each allocating write to this server is flushed, and the failure could lose none.
-                add("top", "qcow2", "'file': 'target', 'mapping-log': false");
+                add("top", "qcow2", "'file': 'target', 'mapping-log': " + hasMappingLog);
                 run("blockdev-snapshot", "{'node': 'disk', 'overlay': 'top'}");
                 run("block-stream", SLOW.formatted(""));
             }
