@@ -1,6 +1,7 @@
 package dev.lockstep.unix;
 
 import dev.lockstep.block.posix.Libc;
+import java.io.File;
 import java.io.IOException;
 import java.lang.foreign.Arena;
 import java.lang.foreign.MemorySegment;
@@ -13,6 +14,7 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.HexFormat;
 import java.util.List;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// Finds the user behind a TCP client on this host, for servers that were given no address. Thread-safe.
@@ -70,6 +72,26 @@ public final class SocketOwner {
     public static long clientInode(InetSocketAddress client, InetSocketAddress server) {
         Entry found = find(client, server);
         return found == null ? 0 : found.inode;
+    }
+
+    /// Returns the sockets that a process has open, each as `socket:[INODE]`. There are none if it has ended, or
+    /// belongs
+    /// to another user. It may block.
+    public static List<String> socketsOf(ProcessHandle process) {
+        return Stream.ofNullable(new File("/proc/%d/fd".formatted(process.pid())).listFiles())
+                .flatMap(Stream::of)
+                .map(SocketOwner::targetOf)
+                .filter(target -> target.startsWith("socket:"))
+                .toList();
+    }
+
+    private static String targetOf(File descriptor) {
+        try {
+            return Files.readSymbolicLink(descriptor.toPath()).toString();
+        } catch (IOException _) {
+            // The descriptor has been closed.
+            return "";
+        }
     }
 
     private static @Nullable Entry find(InetSocketAddress client, InetSocketAddress server) {

@@ -25,11 +25,6 @@ public final class ExportedSite {
     private ExportedSite() {}
 
     /// Returns the site of the image that an edge leads to at present, or null if it has none. It does not block.
-    public static @Nullable ImageSite behind(Graph graph, Gate edge) {
-        return behind(graph, edge, false);
-    }
-
-    /// Returns the site of an edge's image, or null if it has none. It does not block.
     ///
     /// @param isTransient whether the server exits when its clients have gone
     public static @Nullable ImageSite behind(Graph graph, Gate edge, boolean isTransient) {

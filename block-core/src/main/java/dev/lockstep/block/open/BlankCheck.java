@@ -39,8 +39,11 @@ public record BlankCheck(boolean isForced, String forceOption, Observer observer
     ///
     /// @hidden
     public interface Observer {
+        /// Never cancels the check.
+        Observer NONE = () -> {};
+
         /// Runs before each read, and fails to cancel the check.
-        default void beforeRead() throws IOException {}
+        void beforeRead() throws IOException;
 
         /// Shows the operator the progress of a long check.
         default void report(String progress) {
@@ -50,7 +53,7 @@ public record BlankCheck(boolean isForced, String forceOption, Observer observer
 
     /// Creates a check that logs its progress.
     public BlankCheck(boolean isForced, String forceOption) {
-        this(isForced, forceOption, new Observer() {});
+        this(isForced, forceOption, Observer.NONE);
     }
 
     /// Returns the check for an operation that QEMU has too. Under a link with QEMU's name, it accepts every target.

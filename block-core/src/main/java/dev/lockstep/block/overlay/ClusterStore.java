@@ -58,10 +58,10 @@ sealed interface ClusterStore permits VolatileStore, DurableStore {
     /// @param format its format; empty to probe it
     void nameBacking(String file, String format) throws BlockException;
 
-    /// Whether nothing may be written.
     /// Deletes the mapping log, if the store has one.
     default void closeLog() throws BlockException {}
 
+    /// Whether nothing may be written.
     default boolean readOnly() {
         return data().capabilities().readOnly();
     }

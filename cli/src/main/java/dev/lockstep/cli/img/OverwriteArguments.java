@@ -3,7 +3,6 @@ package dev.lockstep.cli.img;
 import dev.lockstep.block.QemuLink;
 import dev.lockstep.block.open.BlankCheck;
 import dev.lockstep.image.FileReplacement;
-import java.io.IOException;
 import picocli.CommandLine.Option;
 
 /// The options that let a copy overwrite data.
@@ -23,13 +22,7 @@ public final class OverwriteArguments {
 
     /// Returns the check of the target, which a signal cancels.
     public BlankCheck check(Interruption interruption) {
-        BlankCheck check = BlankCheck.of(force || inPlace, "--force");
-        return new BlankCheck(check.isForced(), check.forceOption(), new BlankCheck.Observer() {
-            @Override
-            public void beforeRead() throws IOException {
-                interruption.check();
-            }
-        });
+        return new BlankCheck(force || isInPlace(), "--force", interruption::check);
     }
 
     /// Whether a file keeps its inode. libvirt creates and labels the file before it runs qemu-img.

@@ -296,7 +296,7 @@ public final class BlockdevCreate {
                 asked.jobId(),
                 "create",
                 List.of(),
-                job -> create(asked.options(), TargetConsent.check(asked.force(), TargetCheck.observer(job))));
+                job -> create(asked.options(), TargetConsent.check(asked.force(), () -> job.advance(0, 0))));
     }
 
     private void create(CreateOptions asked, BlankCheck check) throws IOException {

@@ -65,7 +65,7 @@ final class TargetCheck {
     /// Runs the whole check. A backup needs that before its point in time, as a guest's write goes to the target.
     void run() throws IOException {
         try {
-            run(new BlankCheck.Observer() {}, READ_TIMEOUT);
+            run(BlankCheck.Observer.NONE, READ_TIMEOUT);
         } catch (TimeIsUp e) {
             throw new IOException(
                     "cannot check that node '%s' is blank: it has not responded for %d s. Check its storage"
@@ -79,17 +79,13 @@ final class TargetCheck {
     /// @return false if the job must call [#runIn] before it writes
     boolean runBriefly() throws IOException {
         long deadline = System.nanoTime() + COMMAND_TIME.toNanos();
+        BlankCheck.Observer untilDeadline = () -> {
+            if (System.nanoTime() - deadline > 0) {
+                throw new TimeIsUp();
+            }
+        };
         try {
-            run(
-                    new BlankCheck.Observer() {
-                        @Override
-                        public void beforeRead() throws TimeIsUp {
-                            if (System.nanoTime() - deadline > 0) {
-                                throw new TimeIsUp();
-                            }
-                        }
-                    },
-                    COMMAND_TIME);
+            run(untilDeadline, COMMAND_TIME);
             return true;
         } catch (TimeIsUp _) {
             return false;
@@ -99,21 +95,11 @@ final class TargetCheck {
     /// Runs the whole check in a job, which can be paused and cancelled meanwhile.
     void runIn(LiveJob job) throws BlockException {
         try {
-            run(observer(job), AbandonableCalls.UNLIMITED);
+            run(() -> job.advance(0, 0), AbandonableCalls.UNLIMITED);
         } catch (IOException e) {
             // The job table reduces the other kinds to their `strerror` text.
             throw new BlockException(Kind.INVALID, String.valueOf(e.getMessage()), e);
         }
-    }
-
-    /// Returns the observer of a check that runs in a job.
-    static BlankCheck.Observer observer(LiveJob job) {
-        return new BlankCheck.Observer() {
-            @Override
-            public void beforeRead() throws BlockException {
-                job.advance(0, 0);
-            }
-        };
     }
 
     private void run(BlankCheck.Observer observer, Duration readTimeout) throws IOException {
@@ -139,15 +125,12 @@ final class TargetCheck {
         AtomicLong reads = new AtomicLong();
         AtomicBoolean isAbandoned = new AtomicBoolean();
         AtomicReference<@Nullable IOException> failure = new AtomicReference<>();
-        BlankCheck check = TargetConsent.check(false, new BlankCheck.Observer() {
-            @Override
-            public void beforeRead() throws IOException {
-                if (isAbandoned.get()) {
-                    throw new TimeIsUp();
-                }
-                reads.incrementAndGet();
-                observer.beforeRead();
+        BlankCheck check = TargetConsent.check(false, () -> {
+            if (isAbandoned.get()) {
+                throw new TimeIsUp();
             }
+            reads.incrementAndGet();
+            observer.beforeRead();
         });
         try {
             new AbandonableCalls().run(readTimeout, reads::get, () -> {

@@ -148,7 +148,7 @@ public final class ExportTable {
         return entries().stream()
                 .filter(it -> it.export().equals(export))
                 .findFirst()
-                .map(it -> ExportedSite.behind(graph, it.edge()))
+                .map(it -> ExportedSite.behind(graph, it.edge(), /* isTransient= */ false))
                 .orElse(null);
     }
 

@@ -57,7 +57,7 @@ public record TargetRules(Names names, NodeCommands nodes, UserObjects objects) 
         }
         Options image = (secret == null ? file : withSecret(file, format, secret)).with("driver", format);
         Below backing = below == null ? null : nodes.nodeNames().asBacking(below);
-        BlankCheck check = TargetConsent.check(consent.force(), new BlankCheck.Observer() {});
+        BlankCheck check = TargetConsent.check(consent.force(), BlankCheck.Observer.NONE);
         if (!check.isForced() && (isOwn(disk, location) || (backing != null && isEmptyOverlay(image, backing)))) {
             check = BlankCheck.FORCED;
         }

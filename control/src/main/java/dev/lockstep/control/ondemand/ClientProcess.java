@@ -4,9 +4,8 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 
 import dev.lockstep.block.FileCalls;
 import dev.lockstep.nbd.Exports.Peer;
+import dev.lockstep.unix.SocketOwner;
 import java.io.IOException;
-import java.nio.file.DirectoryIteratorException;
-import java.nio.file.DirectoryStream;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import org.jspecify.annotations.Nullable;
@@ -27,13 +26,10 @@ public final class ClientProcess {
         if (process == null) {
             return null;
         }
-        Path directory = Path.of("/proc/" + process.pid());
-        try {
-            return isKnownClient(process) || FileCalls.call(() -> countSockets(directory)) == 1 ? process : null;
-        } catch (IOException | DirectoryIteratorException _) {
-            // The process has ended, or belongs to another user.
-            return null;
-        }
+        return isKnownClient(process)
+                        || FileCalls.call(() -> SocketOwner.socketsOf(process)).size() == 1
+                ? process
+                : null;
     }
 
     /// Returns whether a process is QEMU, which reconnects, or fio, which never disconnects cleanly. It may block.
@@ -49,24 +45,5 @@ public final class ClientProcess {
         String program = commandLine.split("\0", 2)[0];
         String name = program.substring(program.lastIndexOf('/') + 1);
         return name.startsWith("qemu") || name.equals("kvm") || name.equals("fio");
-    }
-
-    private static int countSockets(Path process) throws IOException {
-        int count = 0;
-        try (DirectoryStream<Path> sockets = Files.newDirectoryStream(process.resolve("fd"), ClientProcess::isSocket)) {
-            for (Path _ : sockets) {
-                count++;
-            }
-        }
-        return count;
-    }
-
-    private static boolean isSocket(Path descriptor) {
-        try {
-            return Files.readSymbolicLink(descriptor).toString().startsWith("socket:");
-        } catch (IOException _) {
-            // The descriptor has been closed.
-            return false;
-        }
     }
 }

@@ -347,7 +347,7 @@ public final class OnDemandExports implements Exports, Closeable {
 
         @Override
         public @Nullable ImageSite site(Export export) {
-            return ExportedSite.behind(graph, export.root());
+            return ExportedSite.behind(graph, export.root(), /* isTransient= */ false);
         }
 
         @Override

@@ -18,7 +18,6 @@ import dev.lockstep.block.open.Options;
 import dev.lockstep.block.open.Referrer;
 import dev.lockstep.block.qcow2.Qcow2Device;
 import dev.lockstep.block.qcow2.create.CreateOptions;
-import dev.lockstep.block.qcow2.layout.Header;
 import dev.lockstep.control.lookup.NodeNames;
 import dev.lockstep.image.NeededFiles;
 import dev.lockstep.image.NewOverlayImage.Below;
@@ -111,12 +110,6 @@ record TemplateRecord(CreateOptions newOverlay, String nameWithoutWindow, String
         return template.size() + ":" + HexFormat.of().formatHex(sum.digest());
     }
 
-    /// Returns whether an overlay is among the [OverlayRecords] of its template, which keep that unchanged.
-    private static boolean isListed(Graph graph, Node overlay, String template) {
-        Header header = ((Qcow2Device) overlay.bare()).header();
-        return OverlayRecords.HOST.lists(Referrer.of(graph, overlay, header), template);
-    }
-
     private boolean isNamedBy(Node overlay, String backing, TemplateExtension stored) {
         // Earlier releases have stored a URL with its credentials.
         String found = StoredNames.of(ImageName.relativeTo(overlay.filename(), backing));
@@ -147,7 +140,7 @@ record TemplateRecord(CreateOptions newOverlay, String nameWithoutWindow, String
                                     backing.equals(name) ? "earlier contents of " + name : "'" + backing + "'"));
         }
         var current = new TemplateExtension(version, checksum, name);
-        if (!current.equals(stored) || !isListed(graph, overlay, name)) {
+        if (!current.equals(stored) || !OverlayRecords.HOST.lists(Referrer.of(graph, overlay), name)) {
             OverlayRecords.changeBacking(graph, overlay, name, newOverlay.backingFormat());
             qcow2.storeExtension(current.encode());
         }

@@ -202,11 +202,6 @@ record ChildReplacement(
     }
 
     private BlankCheck blankCheck(Progress progress) {
-        return new BlankCheck(force, "--force", new BlankCheck.Observer() {
-            @Override
-            public void beforeRead() throws IOException {
-                progress.update(0, quorum.size());
-            }
-        });
+        return new BlankCheck(force, "--force", () -> progress.update(0, quorum.size()));
     }
 }

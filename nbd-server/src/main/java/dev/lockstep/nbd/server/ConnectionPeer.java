@@ -10,10 +10,6 @@ import io.netty.channel.epoll.EpollSocketChannel;
 import io.netty.channel.epoll.EpollTcpInfo;
 import java.io.IOException;
 import java.net.InetSocketAddress;
-import java.nio.file.DirectoryIteratorException;
-import java.nio.file.DirectoryStream;
-import java.nio.file.Files;
-import java.nio.file.Path;
 import java.time.Duration;
 import java.util.Comparator;
 import java.util.Optional;
@@ -102,30 +98,11 @@ final class ConnectionPeer implements Exports.Peer {
 
     /// Begins with the highest process ID, because a client has usually just started.
     private static Optional<ProcessHandle> ownerOf(long socketInode) {
-        Path socket = Path.of("socket:[%d]".formatted(socketInode));
+        String socket = "socket:[%d]".formatted(socketInode);
         return ProcessHandle.allProcesses()
                 .sorted(Comparator.reverseOrder())
-                .filter(process -> hasOpen(process, socket))
+                .filter(process -> SocketOwner.socketsOf(process).contains(socket))
                 .findFirst();
-    }
-
-    private static boolean hasOpen(ProcessHandle process, Path file) {
-        Path descriptors = Path.of("/proc/%d/fd".formatted(process.pid()));
-        try (DirectoryStream<Path> matches = Files.newDirectoryStream(descriptors, link -> leadsTo(link, file))) {
-            return matches.iterator().hasNext();
-        } catch (IOException | DirectoryIteratorException _) {
-            // The process has ended, or belongs to another user.
-            return false;
-        }
-    }
-
-    private static boolean leadsTo(Path link, Path file) {
-        try {
-            return Files.readSymbolicLink(link).equals(file);
-        } catch (IOException _) {
-            // The descriptor has been closed.
-            return false;
-        }
     }
 
     @Override
