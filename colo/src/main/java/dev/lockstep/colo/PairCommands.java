@@ -138,6 +138,10 @@ public record PairCommands(Supplier<Side> side) {
                         Command.Nothing.class,
                         _ -> stop(side.get().status().role() == Role.PRIMARY, true)),
                 Command.query(
+                        "colo-continue",
+                        "Releases the writes that a primary holds for its lost peer, and returns whether it has `released` any.",
+                        _ -> Json.object().put("released", releaseWrites())),
+                Command.query(
                         "colo-status",
                         "Returns the node's status, as `lockstep colo status --json` prints it.",
                         _ -> side.get().status().toJson()),
@@ -362,6 +366,16 @@ public record PairCommands(Supplier<Side> side) {
         if (primary && (peer == null || !peer.connected())) {
             throw new QmpException("there is no peer; use colo-resync to connect a secondary");
         }
+    }
+
+    /// Lets a primary that holds its writes continue alone, and returns whether it has held them.
+    private boolean releaseWrites() throws IOException, InterruptedException {
+        Status status = side.get().status();
+        // A secondary rejects the order. A running pair would lose its peer by it.
+        if (status.holdsWrites() || status.role() == Role.SECONDARY) {
+            side.get().goAlone();
+        }
+        return status.holdsWrites();
     }
 
     private void stop(boolean primary, boolean failover) throws IOException, InterruptedException {

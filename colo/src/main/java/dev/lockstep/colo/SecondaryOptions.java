@@ -236,7 +236,7 @@ public record SecondaryOptions(
                 monitor,
                 state,
                 bufferLimitBytes,
-                OnPeerLoss.CONTINUE,
+                OnPeerLoss.WAIT,
                 PrimaryOptions.IO_TIMEOUT_DEFAULT,
                 Checkpoints.WHEN_ASKED,
                 null,

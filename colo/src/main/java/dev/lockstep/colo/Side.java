@@ -199,7 +199,7 @@ public interface Side extends AutoCloseable {
         throw SideQueries.unsupported("colo-grow");
     }
 
-    /// Lets a primary continue without a replica, even with `--on-peer-loss stop`. The caller confirms
+    /// Lets a primary continue without a replica, whatever its `--on-peer-loss` is. The caller confirms
     /// that the secondary is gone. Rejected on a secondary.
     void goAlone() throws IOException, InterruptedException;
 

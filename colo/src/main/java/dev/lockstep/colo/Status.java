@@ -279,7 +279,8 @@ public record Status(
 
     /// When a primary counts its peer as lost, and what happens to writes then.
     ///
-    /// @param writes `continue` without a replica, or `stop` until there is a peer
+    /// @param writes `wait` until the peer is known to be outdated, `continue` without a replica, or `stop` until
+    ///     there is a peer
     /// @param silentMs the heartbeat time-out
     /// @param unansweredMs the I/O time-out
     /// @param arbitrated whether writes continue only after the arbiter has agreed
@@ -290,7 +291,7 @@ public record Status(
             return node.role() == Role.SECONDARY
                     ? null
                     : new Policy(
-                            settings.onPeerLoss().name().toLowerCase(Locale.ROOT),
+                            node.onPeerLoss().name().toLowerCase(Locale.ROOT),
                             Duration.ofNanos(settings.heartbeatTimeoutNanos()).toMillis(),
                             Duration.ofNanos(settings.ioTimeoutNanos()).toMillis(),
                             settings.arbitrated());

@@ -11,7 +11,6 @@ import dev.lockstep.cli.server.SocketAccess;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.colo.link.Peer;
 import dev.lockstep.colo.machine.Member;
-import dev.lockstep.colo.node.NodeOptions;
 import dev.lockstep.colo.volume.AttachedVolume;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
@@ -70,8 +69,9 @@ final class AttachCommand implements Callable<Integer> {
             names = "--client-timeout",
             paramLabel = "SECONDS",
             description =
-                    "How long requests wait while no node can serve them, before they fail with EIO. The start waits as long. Default: 120.")
-    private Duration clientTimeout = NodeOptions.CLIENT_TIMEOUT_DEFAULT;
+                    "How long requests wait while no node can serve them, before they fail with EIO. The start waits as long."
+                            + " Default: no limit, and 120 for the start.")
+    private Duration clientTimeout = AttachedVolume.NO_TIMEOUT;
 
     @Option(
             names = "--insecure",

@@ -106,7 +106,9 @@ final class InitCommand implements Callable<Integer> {
     @Option(
             names = "--min-replicas",
             paramLabel = "COUNT",
-            description = "Hold writes while fewer copies are in sync. Default: 1 for two hosts, and 2 for more.")
+            description =
+                    "Hold writes while fewer copies are in sync. Default: 2 for more than two hosts. Two hosts hold"
+                            + " writes while the secondary is silent, unless they have an arbiter.")
     private @Nullable Integer minReplicas;
 
     @Option(names = "--vm", description = "Configure the pair for `lockstep vm` instead of `lockstep colo node`.")
@@ -295,7 +297,11 @@ final class InitCommand implements Callable<Integer> {
             lines.add(line("node", member(self, first).name()));
             hosts().forEach(each -> lines.add(line("member", MemberArgument.format(member(each, first)))));
         }
-        if (minReplicas != null) {
+        if (holdsOnSilence()) {
+            lines.add("# wait: hold writes while the peer is silent, so that a failover loses none.");
+            lines.add("# continue: keep writing without the peer; a failover then needs --force.");
+            lines.add(line("on-peer-loss", "wait"));
+        } else if (minReplicas != null) {
             lines.add(
                     isPair()
                             ? line("on-peer-loss", minReplicas == 1 ? "continue" : "stop")
@@ -310,6 +316,11 @@ final class InitCommand implements Callable<Integer> {
         lines.add("# Status page, /metrics and /healthz");
         lines.add(line("metrics", (isAddress && self.startsWith("127.") ? self : "127.0.0.1") + ":" + (first + 2)));
         return String.join("\n", lines) + "\n";
+    }
+
+    /// Whether the default applies by which a primary holds its writes for a silent peer.
+    private boolean holdsOnSilence() {
+        return arbiter == null && minReplicas == null && !vm;
     }
 
     private Path socket() {
@@ -425,7 +436,13 @@ final class InitCommand implements Callable<Integer> {
                 vm && isService() ? serviceOfVm() : "",
                 isPair() ? "both" : "all",
                 isPair() ? "the other host's disk" : "the disks of the other hosts");
-
+        if (holdsOnSilence()) {
+            System.out.printf("""
+                    If the secondary falls silent, writes wait until it is back or you run 'lockstep colo continue %s'.
+                    A failover therefore loses no write. To avoid the wait, add an arbiter, or set 'on-peer-loss = continue'
+                    on both hosts; a failover then needs --force, and may lose writes.
+                    """, pair);
+        }
         if (isService()) {
             if (!vm) {
                 System.out.printf("Clients other than root must be in the group %s.%n", CLIENT_GROUP);

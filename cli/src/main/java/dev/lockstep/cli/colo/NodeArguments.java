@@ -92,7 +92,8 @@ public final class NodeArguments {
             names = "--client-timeout",
             paramLabel = "SECONDS",
             description = "How long requests wait while no node can serve them, before they fail with EIO."
-                    + " Default: 120, and no limit with --on-peer-loss stop or in `lockstep vm`.")
+                    + " Default: no limit if the primary holds writes for a silent peer (see --on-peer-loss) and in"
+                    + " `lockstep vm`; otherwise 120.")
     private @Nullable Duration clientTimeout;
 
     @Spec(Spec.Target.MIXEE)

@@ -107,12 +107,13 @@ final class ReplicaOptions {
 
     @Option(
             names = "--on-peer-loss",
-            paramLabel = "continue|stop",
-            description =
-                    "What the primary does with writes when it loses the secondary. continue (the default): write to"
-                            + " the local disk alone. stop: hold them until the secondary is back, or until you run"
-                            + " `lockstep ctl x-colo-lost-heartbeat`.")
-    private OnPeerLoss onPeerLoss = OnPeerLoss.CONTINUE;
+            paramLabel = "wait|continue|stop",
+            description = "What the primary does with writes when it loses the secondary. wait (the default): hold them"
+                    + " while the secondary is silent, but not if it has stopped cleanly or its disk has failed."
+                    + " With --arbiter or in colo mode, wait is the same as continue. continue: write to the local"
+                    + " disk alone; without an arbiter, a failover then needs --force. stop: hold them whenever"
+                    + " there is no secondary. `lockstep colo continue` releases held writes.")
+    private OnPeerLoss onPeerLoss = OnPeerLoss.WAIT;
 
     @Option(
             names = "--heartbeat-timeout",

@@ -37,8 +37,8 @@ final class RunningPair {
             if (state.equals(State.SYNCING.label()) || status.path("sync").isObject()) {
                 since = System.nanoTime();
             } else if (System.nanoTime() - since >= TIMEOUT.toNanos()) {
-                throw new IOException(
-                        "the pair is not running after one minute; `lockstep colo status` shows the cause");
+                throw new IOException("the pair is not running after one minute; "
+                        + status.path("advice").asText("`lockstep colo status` shows the cause"));
             }
             LockSupport.parkNanos(POLL_NANOS);
         }

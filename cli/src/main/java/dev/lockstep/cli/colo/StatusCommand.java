@@ -294,7 +294,7 @@ final class StatusCommand implements Callable<Integer> {
                 .formatted(
                         policy.path("silentMs").asLong(),
                         policy.path("unansweredMs").asLong(),
-                        policy.path("writes").asText().equals("stop") ? "then wait for the peer" : alone);
+                        policy.path("writes").asText().equals("continue") ? alone : "then wait for the peer");
     }
 
     private static String disk(JsonNode disk) {

@@ -29,13 +29,17 @@ public final class TestNode {
     private final Path disk;
     private final NodeOptions.Builder options;
 
+    /// Whether a primary continues without its secondary's knowledge, so that every failover needs force.
+    private final boolean continuesAlone;
+
     /// Holds the injected faults, because the node replaces its filter at each start and demotion.
     final FaultDevice faults = new FaultDevice(new Gate(new MemoryDevice(0)));
 
     private volatile NbdUri uri = new NbdUri(Address.loopback(), TestPair.NAME);
     private volatile @Nullable ReplicaNode running;
 
-    TestNode(String name, Path disk, NodeOptions.Builder options) {
+    TestNode(String name, Path disk, NodeOptions.Builder options, boolean continuesAlone) {
+        this.continuesAlone = continuesAlone;
         this.name = name;
         this.disk = disk;
         this.options = options.diskDecorator(image -> new Gate(new FaultDevice(faults, image)));
@@ -121,11 +125,15 @@ public final class TestNode {
         running = node;
     }
 
-    /// Waits until this secondary has noticed the loss of its primary, and then promotes it with every
-    /// acknowledged write. For other kinds of failover, use [#node].
+    /// Waits until this secondary has noticed the loss of its primary, and then promotes it with every write that it
+    /// has received. With [dev.lockstep.colo.machine.OnPeerLoss#CONTINUE], it accepts that the primary may have
+    /// continued alone. For other kinds of failover, use [#node].
     public void promote() throws IOException, InterruptedException {
-        await("the loss of the primary", status -> status.state() != State.RUNNING);
-        Side.FailoverOutcome _ = node().failover(FailoverTo.LATEST, false);
+        Status lost = await("the loss of the primary", status -> status.state() != State.RUNNING);
+        boolean wasInSession = lost.state() == State.DEGRADED
+                && lost.peer() != null
+                && lost.peer().lastHeardMs() != null;
+        Side.FailoverOutcome _ = node().failover(FailoverTo.LATEST, continuesAlone && wasInSession);
     }
 
     /// Waits until the node is in a state.

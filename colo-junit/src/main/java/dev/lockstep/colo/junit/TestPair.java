@@ -10,6 +10,7 @@ import dev.lockstep.colo.machine.FailoverTo;
 import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Mode;
+import dev.lockstep.colo.machine.OnPeerLoss;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.node.NodeOptions;
@@ -66,7 +67,9 @@ public final class TestPair {
         if (settings.mode() != Mode.SYNC) {
             options.buffers(new Buffers.Durable(directory.resolve(name + ".buffers")));
         }
-        return new TestNode(name, disk, options);
+        boolean continuesAlone =
+                settings.onPeerLoss() == OnPeerLoss.CONTINUE && etcd == null && settings.mode() != Mode.COLO;
+        return new TestNode(name, disk, options, continuesAlone);
     }
 
     private Address socket(String name) {

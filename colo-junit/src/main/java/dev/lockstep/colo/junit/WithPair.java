@@ -28,7 +28,8 @@ public @interface WithPair {
     /// The replication mode. The modes with checkpoints use durable buffers.
     Mode mode() default Mode.SYNC;
 
-    /// What the primary does with writes when it loses the secondary.
+    /// What the primary does with writes when it loses the secondary. The default lets a test write during a partition,
+    /// unlike that of a node, which is [OnPeerLoss#WAIT].
     OnPeerLoss onPeerLoss() default OnPeerLoss.CONTINUE;
 
     /// After how many milliseconds without a heartbeat a node counts its peer as lost; at least 500.

@@ -4,18 +4,22 @@ import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.filter.fault.FaultDevice;
+import dev.lockstep.colo.Status;
 import dev.lockstep.colo.machine.FailoverTo;
 import dev.lockstep.colo.machine.Mode;
+import dev.lockstep.colo.machine.OnPeerLoss;
 import dev.lockstep.colo.machine.State;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.nbd.client.RemoteOptions;
+import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.util.concurrent.ExecutorService;
@@ -63,6 +67,87 @@ class WithPairTest {
         pair.heal();
         pair.awaitInSync();
         assertEquals(1, pair.b().bytes(0, 1)[0]);
+    }
+
+    @Test
+    @WithPair(size = 1 << 20, onPeerLoss = OnPeerLoss.WAIT, heartbeatTimeoutMillis = 1000)
+    void a_primary_holds_a_write_until_its_silent_peer_is_back_or_it_is_released(TestPair pair) throws Exception {
+        try (ExecutorService threads = Executors.newSingleThreadExecutor()) {
+            pair.partition();
+            Future<?> held = writeUntilHeld(pair, threads, 1);
+            pair.heal();
+            held.get();
+            pair.awaitInSync();
+            assertEquals(1, pair.b().bytes(0, 1)[0]);
+            assertFalse(releaseWrites(pair.a()));
+
+            pair.b().crash();
+            held = writeUntilHeld(pair, threads, 2);
+            assertTrue(releaseWrites(pair.a()));
+            held.get();
+        }
+    }
+
+    @Test
+    @WithPair(size = 1 << 20, onPeerLoss = OnPeerLoss.WAIT, heartbeatTimeoutMillis = 1000)
+    void a_write_that_is_held_during_a_failover_completes_on_the_new_primary(TestPair pair) throws Exception {
+        try (ExecutorService threads = Executors.newSingleThreadExecutor()) {
+            pair.partition();
+            Future<?> held = writeUntilHeld(pair, threads, 1);
+            pair.b().promote();
+            pair.heal();
+            held.get();
+        }
+        pair.awaitInSync();
+        assertEquals(pair.b(), pair.primary());
+        assertEquals(1, pair.b().bytes(0, 1)[0]);
+    }
+
+    private static Future<?> writeUntilHeld(TestPair pair, ExecutorService threads, int value) throws Exception {
+        Future<?> writing = threads.submit(() -> {
+            write(pair.a(), 0, value);
+            return null;
+        });
+        String advice = String.valueOf(pair.a().await(Status::holdsWrites).advice());
+        assertTrue(advice.contains("`lockstep colo continue`"), advice);
+        assertFalse(writing.isDone());
+        return writing;
+    }
+
+    private static boolean releaseWrites(TestNode node) throws Exception {
+        return node.node()
+                .execute("colo-continue", Json.object())
+                .path("released")
+                .asBoolean();
+    }
+
+    @Test
+    @WithPair(size = 1 << 20, onPeerLoss = OnPeerLoss.WAIT)
+    void a_secondary_that_fails_or_stops_holds_no_write_and_knows_that_it_is_outdated(TestPair pair) throws Exception {
+        FaultDevice.Rule fault = pair.b().inject("write,error=EIO");
+        write(pair.a(), 0, 1);
+        fault.remove();
+        pair.awaitInSync();
+
+        pair.b().stop();
+        write(pair.a(), 0, 2);
+        pair.a().stop();
+        pair.a().restart();
+        write(pair.a(), 0, 3);
+
+        pair.a().crash();
+        pair.b().restart();
+        assertEquals(State.STALE, pair.b().status().state());
+    }
+
+    @Test
+    void a_failover_needs_force_if_the_primary_may_have_continued(TestPair pair) throws Exception {
+        pair.a().crash();
+        String advice = String.valueOf(pair.b().awaitState(State.DEGRADED).advice());
+        assertTrue(advice.contains("--force"), advice);
+        IOException refusal =
+                assertThrows(IOException.class, () -> pair.b().node().failover(FailoverTo.LATEST, false));
+        assertTrue(refusal.toString().contains("cannot know"), refusal::toString);
     }
 
     @Test

@@ -158,6 +158,9 @@ final class Heartbeat implements AutoCloseable {
         owner.post(new Event.Heard(ticking));
         if (LinkProtocol.confirms(reply)) {
             owner.post(new Event.Confirmed(ticking, sentNanos));
+            if (LinkProtocol.isStopping(reply)) {
+                owner.post(new Event.SecondaryStopping(ticking));
+            }
         }
         Optional<String> fault = LinkProtocol.returnPathFault(reply);
         if (!fault.equals(returnPathFault)) {

@@ -42,6 +42,9 @@ public sealed interface Event {
     /// Primary: the secondary confirmed the heartbeat that was sent at `sentNanos`.
     record Confirmed(Nonce session, long sentNanos) implements Event {}
 
+    /// Primary: the secondary reported that it is about to stop. After its restart, a failover needs force.
+    record SecondaryStopping(Nonce session) implements Event {}
+
     /// Primary: the secondary reported how full its buffers are.
     record Buffered(Nonce session, BufferUse use) implements Event {}
 

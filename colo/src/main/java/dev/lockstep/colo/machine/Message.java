@@ -184,6 +184,9 @@ public sealed interface Message {
     /// Notifies the peer that the sender has continued without it, under this identity.
     record PeerStale(Identity identity) implements Request {}
 
+    /// Notifies the secondary that the primary of a session holds its writes if the secondary falls silent.
+    record WillHold(Nonce session) implements Request {}
+
     /// Asks the secondary to become the primary. The sender has stopped serving this generation.
     ///
     /// @param epoch the highest epoch that the secondary can have from the sender's last session

@@ -93,6 +93,16 @@ public interface ReplicaState {
         return Optional.empty();
     }
 
+    /// Returns what this node does as the primary when it loses its secondary.
+    default OnPeerLoss onPeerLoss() {
+        return settings().onPeerLoss(mode());
+    }
+
+    /// Whether the secondary of a pair has been asked to stop, and accepts no failover without force until it exits.
+    default boolean isStopping() {
+        return false;
+    }
+
     /// Whether a primary keeps its clients away, because the volume is being reverted.
     default boolean isReverting() {
         return false;

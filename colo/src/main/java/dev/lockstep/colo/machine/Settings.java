@@ -21,6 +21,17 @@ public record Settings(
         boolean arbitrated,
         boolean supervised,
         MemberSettings members) {
+    /// Returns what a primary in a mode does when it loses its secondary.
+    public OnPeerLoss onPeerLoss(Mode current) {
+        return onPeerLoss == OnPeerLoss.WAIT && !reliesOnPeer(current) ? OnPeerLoss.CONTINUE : onPeerLoss;
+    }
+
+    /// Whether, in a mode, only the secondary's own state keeps a failover from losing acknowledged writes. An arbiter
+    /// would prevent that too, and a failover of `colo` mode drops writes by design.
+    public boolean reliesOnPeer(Mode current) {
+        return !arbitrated && current != Mode.COLO;
+    }
+
     /// Returns the configured value for [Membership#minReplicas]; 0 if there is none.
     public int minReplicas() {
         return onPeerLoss == OnPeerLoss.STOP ? Membership.ALL : members.minReplicas();

@@ -399,7 +399,7 @@ final class NodeExports implements HostVolume.Replica {
             return "the revert to a snapshot";
         }
         if (node.holdsWrites()) {
-            return node.settings().arbitrated() && node.settings().onPeerLoss() == OnPeerLoss.CONTINUE
+            return node.settings().arbitrated() && node.onPeerLoss() == OnPeerLoss.CONTINUE
                     ? "the peer or the arbiter"
                     : "the peer";
         }

@@ -126,7 +126,7 @@ final class NodeOptionRules {
     static void checkMembership(NodeOptions options) {
         MemberSettings members = options.settings.members();
         check(
-                members.minReplicas() == 0 || options.settings.onPeerLoss() == OnPeerLoss.CONTINUE,
+                members.minReplicas() == 0 || options.settings.onPeerLoss() != OnPeerLoss.STOP,
                 "--on-peer-loss stop requires every member, so it excludes --min-replicas");
         if (members.self().isEmpty()) {
             check(members.minReplicas() == 0, "--min-replicas needs --member; a pair has --on-peer-loss");

@@ -123,7 +123,9 @@ public final class NodeOptions {
         check(
                 given.fenceDelay.isEmpty() || (arbiter != null && arbiter.fence() != null),
                 "--fence-delay needs --fence");
-        boolean expires = settings.negotiates() && !settings.supervised() && given.onPeerLoss == OnPeerLoss.CONTINUE;
+        boolean expires = settings.negotiates()
+                && !settings.supervised()
+                && settings.onPeerLoss(settings.mode().mode()) == OnPeerLoss.CONTINUE;
         clientTimeoutNanos = given.clientTimeout
                 .map(Duration::toNanos)
                 .orElse(expires ? CLIENT_TIMEOUT_DEFAULT.toNanos() : Long.MAX_VALUE);
@@ -204,7 +206,7 @@ public final class NodeOptions {
         Optional<Long> bufferLimit = Optional.empty();
         Optional<Duration> checkpointEvery = Optional.empty();
         Optional<OnFullBuffers> onFullBuffers = Optional.empty();
-        private OnPeerLoss onPeerLoss = OnPeerLoss.CONTINUE;
+        private OnPeerLoss onPeerLoss = OnPeerLoss.WAIT;
         private SyncMode sync = SyncMode.UNSPECIFIED;
         private MemberSettings members = MemberSettings.NONE;
         private int minReplicas;
@@ -309,7 +311,7 @@ public final class NodeOptions {
             return this;
         }
 
-        /// Sets what the primary does with writes when it loses the secondary.
+        /// Sets what the primary does with writes when it loses the secondary. The default is [OnPeerLoss#WAIT].
         public Builder onPeerLoss(OnPeerLoss onPeerLoss) {
             this.onPeerLoss = onPeerLoss;
             return this;

@@ -141,6 +141,11 @@ final class PeerRequests implements LinkProtocol.Receiver {
     }
 
     @Override
+    public boolean isStopping() {
+        return actor.node().isStopping();
+    }
+
+    @Override
     public boolean wantsBlocks() {
         return executor.blockExchange().hasRelayedRequests();
     }

@@ -64,6 +64,7 @@ public final class LinkProtocol {
     private static final String JOIN = "colo-join";
     private static final String CHECKPOINT = "colo-checkpoint";
     private static final String PEER_STALE = "colo-peer-stale";
+    private static final String WILL_HOLD = "colo-will-hold";
     private static final String LEAVE = "colo-leave";
     private static final String TAKE_OVER = "colo-take-over";
     private static final String STAMP = "colo-stamp";
@@ -123,6 +124,11 @@ public final class LinkProtocol {
         /// Returns why this node cannot connect to its primary.
         default Optional<String> returnPathFault() {
             return Optional.empty();
+        }
+
+        /// Whether this node is about to stop, and is not promoted without force any more.
+        default boolean isStopping() {
+            return false;
         }
 
         /// Whether this node has requests for blocks that its primary must collect.
@@ -310,6 +316,11 @@ public final class LinkProtocol {
                         "Between nodes: reports that the sender has continued alone.",
                         PeerStale.class,
                         it -> call(node, new Message.PeerStale(it.identity().parse()))),
+                new Command<>(
+                        WILL_HOLD,
+                        "Between nodes: reports that the primary holds its writes if the secondary falls silent.",
+                        Tick.class,
+                        it -> call(node, new Message.WillHold(Nonce.parse(it.session())))),
                 ArbiterComparison.command(node),
                 Command.query(PREPARE, "Between nodes: connects to the primary before a switchover.", _ -> {
                     node.prepareTakeOver();
@@ -344,6 +355,9 @@ public final class LinkProtocol {
                                     .ifPresent(use -> reply.put("buffered-bytes", use.bytes())
                                             .put("limit-bytes", use.limitBytes()));
                             node.returnPathFault().ifPresent(fault -> reply.put("cannot-connect", fault));
+                            if (node.isStopping()) {
+                                reply.put("stopping", true);
+                            }
                             return node.wantsBlocks() ? reply.put("wants-blocks", true) : reply;
                         }));
     }
@@ -395,6 +409,7 @@ public final class LinkProtocol {
                 new Call(SET_OWNER, LinkJson.encode(owner).put("session", session.toString()));
             case Message.Stamp(Nonce session, long stamp) ->
                 new Call(STAMP, tick(session).put("stamp", stamp));
+            case Message.WillHold(Nonce session) -> new Call(WILL_HOLD, tick(session));
             case Message.AboutSnapshots it -> SnapshotProtocol.encode(it);
             case Message.Stopping stopping -> MemberProtocol.encode(stopping);
             case Message.SweepMarks sweep -> MemberProtocol.encode(sweep);
@@ -436,6 +451,11 @@ public final class LinkProtocol {
         return reply.path("wants-blocks").asBoolean();
     }
 
+    /// Whether the reply to a heartbeat announces the secondary's stop.
+    public static boolean isStopping(JsonNode reply) {
+        return reply.path("stopping").asBoolean();
+    }
+
     /// Whether the reply to a heartbeat confirms the session. Releases that do not tell count as confirming.
     public static boolean confirms(JsonNode reply) {
         return reply.path("current").asBoolean(true);
@@ -460,6 +480,7 @@ public final class LinkProtocol {
             case Message.ListSnapshots _ -> SnapshotProtocol.list(value);
             case Message.Checkpoint _, Message.Leave _ -> new Message.Checkpointed(integer(value, "epoch"));
             case Message.PeerStale _,
+                    Message.WillHold _,
                     Message.TakeOver _,
                     Message.SetOwner _,
                     Message.Grow _,

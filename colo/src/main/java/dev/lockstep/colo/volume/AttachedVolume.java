@@ -24,6 +24,11 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @hidden
 public final class AttachedVolume implements AutoCloseable {
+    /// The client time-out with which requests wait for as long as a primary holds them. The start waits two minutes.
+    public static final Duration NO_TIMEOUT = Duration.ofNanos(Long.MAX_VALUE);
+
+    private static final Duration START_TIMEOUT = Duration.ofMinutes(2);
+
     private final HostVolume volume;
 
     private final QmpServer monitor = new QmpServer(BuildVersion.qmpVersion(), InstantSource.system());
@@ -69,7 +74,7 @@ public final class AttachedVolume implements AutoCloseable {
             if (monitor != null) {
                 Address _ = attached.monitor.listen(monitor, tls.server(monitor));
             }
-            attached.listen(nodes, clientTimeout);
+            attached.listen(nodes, clientTimeout.equals(NO_TIMEOUT) ? START_TIMEOUT : clientTimeout);
             return attached;
         } catch (IOException | InterruptedException | RuntimeException e) {
             attached.close();

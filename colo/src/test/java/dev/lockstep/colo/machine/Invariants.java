@@ -16,6 +16,8 @@ import java.util.Set;
 /// Tracks the actual state of a simulation and checks the safety rules against it. The rules use a state machine's
 /// own state only to find out whether it is serving.
 final class Invariants {
+    static final String UNFORCED_LOSES_NOTHING = "no sequence of unforced commands loses an acknowledged write";
+
     /// The value of the last write to each block that any node has acknowledged.
     final int[] lastAcknowledged = new int[Host.BLOCKS];
 
@@ -72,6 +74,8 @@ final class Invariants {
         require(
                 both || !world.arbitrated || !world.peer(host).hasUnreplicatedWrites,
                 "with an arbiter at most one node continues without its peer");
+        // One of two diverged disks would have to be given up.
+        require(both || !world.unforced || !world.peer(host).hasUnreplicatedWrites, UNFORCED_LOSES_NOTHING);
         Nonce generation = stored.identity().generation();
         PairHost writer = writerOf.putIfAbsent(generation, host);
         require(writer == null || writer == host, "a generation has one writer");
@@ -246,6 +250,7 @@ final class Invariants {
             world.hit(change.cause() == RoleChange.SWITCHOVER ? Probe.SWITCHED_OVER : Probe.DEMOTED_WITHOUT_A_RESTART);
             return;
         }
+        require(!world.unforced || !world.peer(host).hasUnreplicatedWrites, UNFORCED_LOSES_NOTHING);
         Optional<Plan> automatic = before.operation instanceof PairOperation.Promoting promoting
                 ? Optional.of(promoting.plan()).filter(Invariants::isAutomaticFailover)
                 : Optional.empty();

@@ -14,7 +14,7 @@ record Operator(PairWorld world, PairRuntime runtime, Settings settings) {
         if (!host.isUp() || world.unattended) {
             return;
         }
-        boolean force = !world.arbitrated && world.chance(15);
+        boolean force = !world.arbitrated && !world.unforced && world.chance(15);
         Optional<Advice> advice = host.up().advice().filter(it -> it.order().isPresent());
         // With an arbiter, a forced command states that the peer is gone, which it is not here.
         boolean overridesArbiter = advice.flatMap(Advice::order)
@@ -36,7 +36,8 @@ record Operator(PairWorld world, PairRuntime runtime, Settings settings) {
     }
 
     void command(PairHost host, Order order) {
-        if (!host.isUp()) {
+        if (!host.isUp() || (world.unforced && acceptsLoss(host, order))) {
+            host.advised = null;
             return;
         }
         host.forced |= order.equals(new Order.Resync(true));
@@ -50,6 +51,22 @@ record Operator(PairWorld world, PairRuntime runtime, Settings settings) {
             }
         }
         runtime.step(host, new Event.OperatorCommand(request, order));
+    }
+
+    /// Whether a command drops writes by design, or states something about the peer that is not true. A release is safe
+    /// if the peer has been switched off as a secondary in a session.
+    private boolean acceptsLoss(PairHost host, Order order) {
+        PairHost peer = world.peer(host);
+        return switch (order) {
+            case Order.Failover failover -> failover.force() || failover.to() == FailoverTo.CHECKPOINT;
+            case Order.GoAlone _ ->
+                peer.isUp()
+                        || !host.up().isIdle()
+                        || peer.stored
+                                .filter(it -> it.role() == Role.SECONDARY && it.open())
+                                .isEmpty();
+            default -> false;
+        };
     }
 
     /// Chooses a command that usually suits the node's state, and occasionally an arbitrary one.
@@ -95,7 +112,7 @@ record Operator(PairWorld world, PairRuntime runtime, Settings settings) {
         if (equal && world.chance(20)) {
             sync = SyncMode.NONE;
         }
-        boolean force = !world.arbitrated && world.chance(15);
+        boolean force = !world.arbitrated && !world.unforced && world.chance(15);
         start(host, primary ? Role.PRIMARY : Role.SECONDARY, sync, force);
     }
 

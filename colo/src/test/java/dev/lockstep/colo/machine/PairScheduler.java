@@ -175,7 +175,11 @@ final class PairScheduler {
         if (session.isPresent() && session.equals(to.up().session())) {
             runtime.step(to, new Event.Heard(session.get()));
             if (from.isUp() && to.isUp() && to.up().confirms(session.get())) {
+                boolean stopping = to.up().isStopping();
                 runtime.step(from, new Event.Confirmed(session.get(), world.nanos()));
+                if (stopping && from.isUp()) {
+                    runtime.step(from, new Event.SecondaryStopping(session.get()));
+                }
             }
             if (from.isUp() && (world.faultFree || world.chance(90))) {
                 BufferUse use = to.bufferUse();

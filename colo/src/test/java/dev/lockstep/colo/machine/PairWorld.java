@@ -49,12 +49,20 @@ final class PairWorld extends World<PairHost> {
     /// Whether a supervisor on each host runs the guest.
     boolean supervised;
 
+    /// Whether the operator accepts no loss: nothing is forced or rolled back, and held writes are released only while
+    /// the peer is switched off.
+    boolean unforced;
+
+    /// What a pair does that may continue without its peer.
+    private final OnPeerLoss lenientPolicy;
+
     Mode mode = Mode.COLO;
 
     PairWorld(long seed, Mutation mutation, Map<Probe, Integer> probes, @Nullable Consumer<String> trace) {
         super(seed, mutation, probes, trace);
         hosts.addAll(List.of(a, b));
         markedBytes = seed % 2 == 0 ? 0 : Long.MAX_VALUE;
+        lenientPolicy = seed % 3 == 0 ? OnPeerLoss.CONTINUE : OnPeerLoss.WAIT;
         this.invariants = new Invariants(this);
         a.asPrimary = true;
     }
@@ -85,7 +93,7 @@ final class PairWorld extends World<PairHost> {
         Settings.Buffers buffers = chosen == Mode.SYNC && chance(60)
                 ? Settings.Buffers.NONE
                 : chance(35) ? Settings.Buffers.DURABLE : Settings.Buffers.VOLATILE;
-        return settings(chosen, chance(30) ? OnPeerLoss.STOP : OnPeerLoss.CONTINUE, rejoins, 3_000, buffers);
+        return settings(chosen, chance(30) ? OnPeerLoss.STOP : lenientPolicy, rejoins, 3_000, buffers);
     }
 
     /// Runs one history in which operators give any commands.
@@ -98,6 +106,19 @@ final class PairWorld extends World<PairHost> {
         if (paired) {
             scheduler.startPair();
         }
+        for (int move = 0; move < moves; move++) {
+            scheduler.randomMove();
+            invariants.check();
+        }
+    }
+
+    /// Runs one history of a pair without an arbiter, in which operators give any commands that accept no loss.
+    void runUnforced(int moves) {
+        unforced = true;
+        negotiates = chance(60);
+        PairScheduler scheduler =
+                new PairScheduler(this, runtime, randomSettings(negotiates || chance(50), Mode.SYNC, Mode.CHECKPOINT));
+        scheduler.startPair();
         for (int move = 0; move < moves; move++) {
             scheduler.randomMove();
             invariants.check();

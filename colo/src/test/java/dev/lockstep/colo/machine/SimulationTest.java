@@ -61,6 +61,43 @@ class SimulationTest {
     }
 
     @Test
+    void no_sequence_of_unforced_commands_loses_an_acknowledged_write() {
+        for (int history = 0; history < Math.ceilDiv(HISTORIES, 10); history++) {
+            long seed = SEED + history;
+            PairWorld world = world(seed);
+            assertDoesNotThrow(() -> world.runUnforced(3 * MOVES), () -> "-Dlockstep.seed=" + seed);
+        }
+    }
+
+    @Test
+    void a_node_that_takes_silence_for_consent_is_caught() {
+        Mutation primaryDecidesAlone = new Mutation() {
+            @Override
+            public Event before(NodeState node, Event event) {
+                return event instanceof Event.Unreachable(long call, String _) && node.holdsWrites() && node.isIdle()
+                        ? new Event.Replied(call, new Message.Acknowledged())
+                        : event;
+            }
+        };
+        Mutation secondaryDecidesAlone = new Mutation() {
+            @Override
+            public Event before(NodeState node, Event event) {
+                return event instanceof Event.Heard(Nonce session) && node.role() == Role.SECONDARY
+                        ? new Event.PeerRequest(0, new Message.WillHold(session))
+                        : event;
+            }
+        };
+        for (Mutation mutant : List.of(primaryDecidesAlone, secondaryDecidesAlone)) {
+            Violation caught = assertThrows(Violation.class, () -> {
+                for (int history = 0; history < MUTANT_HISTORIES; history++) {
+                    new PairWorld(SEED + history, mutant, new EnumMap<>(Probe.class), null).runUnforced(3 * MOVES);
+                }
+            });
+            assertEquals(Invariants.UNFORCED_LOSES_NOTHING, caught.getMessage());
+        }
+    }
+
+    @Test
     void a_pair_without_an_operator_is_in_sync_again_once_faults_end() {
         for (int history = 0; history < Math.ceilDiv(HISTORIES, 20); history++) {
             long seed = SEED + history;

@@ -207,7 +207,8 @@ class DiskDamageTest extends LocalNodes {
     void a_sole_primary_fails_the_missing_part_and_does_not_overwrite_its_peer(boolean isAtEnd) throws Exception {
         startPair();
         crash("b");
-        await().atMost(TIMEOUT).until(() -> node("a").status().state() == State.DEGRADED);
+        node("a").goAlone();
+        await().atMost(TIMEOUT).until(() -> !node("a").status().holdsWrites());
         try (RemoteDevice client = open("a")) {
             client.write(512, ByteBuffer.allocate(512), WriteFlag.DURABLE);
             truncate("a");
@@ -233,7 +234,8 @@ class DiskDamageTest extends LocalNodes {
     void an_idle_image_that_is_truncated_at_the_end_of_its_last_write_keeps_the_rest_readable() throws Exception {
         startPair();
         crash("b");
-        await().atMost(TIMEOUT).until(() -> node("a").status().state() == State.DEGRADED);
+        node("a").goAlone();
+        await().atMost(TIMEOUT).until(() -> !node("a").status().holdsWrites());
         try (RemoteDevice client = open("a")) {
             client.write(KEPT - 512, marker(0), WriteFlag.DURABLE);
             // The node inspects its image every 5 s.

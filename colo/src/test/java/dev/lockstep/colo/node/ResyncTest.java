@@ -135,6 +135,7 @@ class ResyncTest {
             await().atMost(TIMEOUT).until(() -> markedRegions().isEmpty());
 
             crash("b");
+            node("a").goAlone();
             write(client, WriteIntentFile.REGION_BYTES);
             client.flush();
             await().during(Duration.ofSeconds(1))

@@ -187,11 +187,17 @@ final class Cluster implements AutoCloseable {
         }
     }
 
-    /// Waits until a primary serves, and all nodes that are up are in sync.
+    /// Waits until a primary serves, and all nodes that are up are in sync. The primary of a pair is told that its
+    /// peer is down.
     void awaitServing() throws Exception {
         if (isComplete()) {
             awaitRunning();
         } else {
+            for (ReplicaNode node : nodes.values()) {
+                if (etcd == null && node.status().role() == Role.PRIMARY) {
+                    node.goAlone();
+                }
+            }
             until(() -> nodes.values().stream()
                     .map(ReplicaNode::status)
                     .allMatch(it -> it.role() == Role.PRIMARY

@@ -151,7 +151,17 @@ final class Nodes extends Redundancy {
                 if (copy != cell.victim() || !lacksMeans) {
                     throw e;
                 }
+                releaseWrites(1 - copy);
             }
+        }
+    }
+
+    /// Follows the advice for the primary of a pair whose peer has crashed and cannot start.
+    private void releaseWrites(int copy) throws Exception {
+        if (cell.kind().isPair()
+                && nodes.containsKey(copy)
+                && node(copy).status().role() == Role.PRIMARY) {
+            node(copy).goAlone();
         }
     }
 

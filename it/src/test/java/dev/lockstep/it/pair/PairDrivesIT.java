@@ -351,6 +351,11 @@ class PairDrivesIT {
 
     private void loseSecondaries() {
         cutPower(others(primary));
+        if (etcd == null) {
+            awaitStatus(primary, "primary degraded \\S+");
+            JsonNode reply = primary.attempt("colo-continue");
+            assertTrue(reply.has("return"), reply::toString);
+        }
         awaitStatus(primary, "primary degraded up-to-date");
     }
 

@@ -3,10 +3,12 @@ package dev.lockstep.colo.machine.entry;
 import dev.lockstep.colo.machine.Action;
 import dev.lockstep.colo.machine.Enrolment;
 import dev.lockstep.colo.machine.Event;
+import dev.lockstep.colo.machine.Message;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Order;
 import dev.lockstep.colo.machine.Refusal;
 import dev.lockstep.colo.machine.ReplicaState;
+import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.Settings;
 import dev.lockstep.colo.machine.StartDecision;
 import dev.lockstep.colo.machine.State;
@@ -15,6 +17,7 @@ import dev.lockstep.colo.machine.StepInput;
 import dev.lockstep.colo.machine.StoredState;
 import dev.lockstep.colo.machine.SyncMode;
 import dev.lockstep.colo.machine.core.LocalFailure;
+import dev.lockstep.colo.machine.core.NodeState;
 import dev.lockstep.colo.machine.core.Requester;
 import dev.lockstep.colo.machine.core.ReturnPath;
 import dev.lockstep.colo.machine.core.SecondarySession;
@@ -26,6 +29,7 @@ import dev.lockstep.colo.machine.members.MemberTransition;
 import dev.lockstep.colo.machine.pair.PairState;
 import dev.lockstep.colo.machine.pair.PairTransition;
 import java.util.Optional;
+import java.util.stream.Stream;
 
 /// The entry points of the state machine. All are pure functions.
 ///
@@ -108,6 +112,13 @@ public final class Machine {
         return t;
     }
 
+    /// Whether a restart would find an unfinished session of a secondary, whether or not the last store has succeeded.
+    private static boolean isSecondaryInSession(NodeState node) {
+        return Stream.of(node.record, node.durable)
+                .flatMap(Optional::stream)
+                .allMatch(it -> it.role() == Role.SECONDARY && it.open());
+    }
+
     private static void rejectAsFailed(Transition<?> t, Event event) {
         String reason = "this node has failed: " + t.node.error.orElseThrow();
         switch (event) {
@@ -116,6 +127,9 @@ public final class Machine {
                 t.act(new Action.Exit(Optional.of(reason)));
             }
             case Event.OperatorCommand command -> t.reject(new Requester.Operator(command.request()), reason);
+            // The code would release the sender's held writes.
+            case Event.PeerRequest(long call, Message.PeerStale _)
+            when !isSecondaryInSession(t.node) -> t.reject(new Requester.Peer(call), reason);
             case Event.PeerRequest request ->
                 t.reject(new Requester.Peer(request.call()), new Refusal(Refusal.Code.DISK_FAILED, reason));
             default -> {}

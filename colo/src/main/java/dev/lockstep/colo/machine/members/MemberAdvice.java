@@ -23,7 +23,7 @@ final class MemberAdvice {
         if (node.role == Role.PRIMARY) {
             return Optional.of(new Advice(
                             "start the missing members. If they are permanently gone, `lockstep colo member remove` removes them,"
-                                    + " and `lockstep ctl x-colo-lost-heartbeat` continues below the minimum",
+                                    + " and `lockstep colo continue` continues below the minimum",
                             Optional.of(new Order.GoAlone()),
                             false))
                     .filter(_ -> node.holdsWrites());

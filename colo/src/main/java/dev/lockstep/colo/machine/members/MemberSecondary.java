@@ -76,7 +76,7 @@ final class MemberSecondary {
                         t.peer.session.equals(Optional.of(message.session()))
                                 ? Refusal.of("the secondary is a member already; try again")
                                 : SecondarySession.OVER);
-            case Message.Stopping _ -> t.reject(requester, SecondarySession.OVER);
+            case Message.Stopping _, Message.WillHold _ -> t.reject(requester, SecondarySession.OVER);
             case Message.SetOwner _, Message.Stamp _, Message.AboutSnapshots _ ->
                 throw new IllegalStateException("handled in every role");
         }

@@ -126,6 +126,7 @@ final class Acceptance {
     private static void open(PairTransition t, Accepting operation) {
         t.node.hadGuest = t.node.hasClients && !t.node.guestsBlocked;
         t.node.splitBrain = false;
+        t.node.primaryHolds = false;
         SecondarySession.clearLoss(t);
         if (operation.fresh().isPresent()) {
             t.node.guestWrote = false;

@@ -33,7 +33,7 @@ enum AutomaticRole implements RolePolicy {
     public void awaitPrimary(PairTransition t) {
         if (t.node.state == State.DEGRADED) {
             // A primary that is alive and continues without its peer has claimed by now, so its lease need not expire.
-            boolean overdue = t.settings.onPeerLoss() == OnPeerLoss.CONTINUE
+            boolean overdue = t.node.onPeerLoss() == OnPeerLoss.CONTINUE
                     && t.silentNanos() > t.settings.heartbeatTimeoutNanos() + Timing.CLAIM_HEAD_START_NANOS;
             Promotion.replaceSilentPrimary(
                     t, overdue ? Claim.Terms.IF_PRIMARY_IS_SILENT : Claim.Terms.IF_PRIMARY_IS_GONE);

@@ -122,7 +122,7 @@ final class Checkpoint {
             case DOUBTING -> t.node.operation = operation.at(Stage.FLUSHING, t.start(Action.Flush::new));
             case FLUSHING -> t.node.operation = operation.at(Stage.DRAINING, t.drain(Optional.empty()));
             case DRAINING -> {
-                if (t.settings.arbitrated() && !t.sharesHistory()) {
+                if ((t.settings.arbitrated() || PeerLoss.holdsOnSilence(t.node)) && !t.sharesHistory()) {
                     t.node.operation =
                             operation.at(Stage.SHARING, t.store(t.record().as(Standing.CHECKPOINTING)));
                 } else {

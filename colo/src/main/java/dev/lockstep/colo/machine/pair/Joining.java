@@ -263,6 +263,11 @@ final class Joining {
             t.act(new Action.ShutGuest());
         }
         t.peer.session = Optional.of(session);
+        t.node.ending = PeerLoss.Ending.UNANNOUNCED;
+        if (!t.settings.arbitrated() && PeerLoss.holdsOnSilence(t.node)) {
+            // No answer is needed. Without the notice, a failover only needs force.
+            long _ = t.send(new Message.WillHold(session));
+        }
         t.node.lastSynced = operation.lastSynced();
         t.node.splitBrain = false;
         t.node.tampered = false;

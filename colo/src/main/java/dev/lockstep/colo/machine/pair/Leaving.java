@@ -131,6 +131,7 @@ final class Leaving {
     private static void drained(PairTransition t, PairOperation.Leaving operation) {
         if (t.node.state == State.RUNNING) {
             DurableRecord record = t.record();
+            t.node.ending = PeerLoss.Ending.BY_PRIMARY;
             long call = t.send(new Message.Leave(
                     t.peer.session.orElseThrow(), record.identity().generation(), record.epoch() + 1));
             t.node.operation = operation.at(Stage.SENT, call, t.nanos);

@@ -62,14 +62,9 @@ final class PairAdvice {
             return Optional.empty();
         }
         if (node.holdsWrites()) {
-            String waiting = node.settings.rejoins()
-                    ? "writes continue when the peer" + (node.settings.waitsForPeer() ? "" : " or the arbiter")
-                            + " is back"
-                    : "run `lockstep colo resync` to reconnect the secondary";
             return Optional.of(new Advice(
-                    waiting
-                            + ". If the peer is switched off, `lockstep ctl x-colo-lost-heartbeat` continues without it;"
-                            + " writes that the peer has acknowledged as a primary are then lost",
+                    endOfHold(node) + ". If the peer is switched off and was not promoted, `lockstep colo continue`"
+                            + " releases them",
                     Optional.of(new Order.GoAlone()),
                     true));
         }
@@ -82,6 +77,18 @@ final class PairAdvice {
                 node.settings.rejoins() ? UNKNOWN_DISK + "; " + resync : resync,
                 Optional.of(new Order.Resync(false)),
                 false));
+    }
+
+    /// Returns what ends the wait of held writes, apart from the operator's release.
+    private static String endOfHold(PairState node) {
+        boolean refused = node.outdateNotice.filter(PeerState.Attempt::refused).isPresent();
+        if (PeerLoss.needsOutdatedPeer(node) && (node.settings.rejoins() || !refused)) {
+            return "writes wait until the peer is back, because a failover to it would lose them";
+        }
+        if (!node.settings.rejoins()) {
+            return "writes wait until `lockstep colo resync` has reconnected the secondary";
+        }
+        return "writes wait until the peer" + (node.settings.waitsForPeer() ? "" : " or the arbiter") + " is back";
     }
 
     private static Optional<Advice> ofSecondary(PairState node) {
@@ -121,12 +128,15 @@ final class PairAdvice {
                 && node.diskIdentity != DiskIdentity.CHANGED) {
             return new Advice(waiting, Optional.empty(), false);
         }
-        boolean force = Promotion.dataObstacle(node, to).isPresent();
+        boolean force = Promotion.dataObstacle(node, to).isPresent()
+                || PeerLoss.doubt(node, to).isPresent();
         String loss;
         if (force) {
             loss = "the writes that only the peer has are lost";
         } else if (to == FailoverTo.CHECKPOINT) {
             loss = "the primary's writes since the checkpoint are lost";
+        } else if (node.primaryHolds) {
+            loss = "nothing is lost, unless you have let the peer continue without this node";
         } else {
             loss = node.settings.arbitrated() ? "" : "any writes that the peer acknowledged without this node are lost";
         }

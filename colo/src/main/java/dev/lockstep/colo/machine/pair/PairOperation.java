@@ -94,7 +94,7 @@ public sealed interface PairOperation extends Operation {
             FLUSHING,
             /// Drains the guest and flushes again.
             DRAINING,
-            /// With an arbiter, at the end of a resync: stores that the secondary may be promoted from now on.
+            /// At the end of a resync: stores that the secondary may be promoted from now on.
             SHARING,
             /// Waits for the secondary. Until it replies, only its record holds the outcome.
             SENT,

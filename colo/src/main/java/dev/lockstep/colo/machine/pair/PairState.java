@@ -65,6 +65,15 @@ public final class PairState extends NodeState {
     /// Primary: the pending notice to a lost peer that it is outdated.
     public Optional<PeerState.Attempt> outdateNotice = Optional.empty();
 
+    /// Primary: what the secondary of the last session knows about the end of that session.
+    PeerLoss.Ending ending = PeerLoss.Ending.UNANNOUNCED;
+
+    /// Secondary: whether the primary of the last session holds its writes while this node is silent.
+    boolean primaryHolds;
+
+    /// Secondary: whether it was asked to stop while the pair was running. Its heartbeat replies report that.
+    boolean stopping;
+
     /// Secondary: whether resuming with the peer failed, so that the next attempt resynchronises.
     boolean resumeFailed;
 
@@ -189,6 +198,11 @@ public final class PairState extends NodeState {
         return role == Role.PRIMARY
                 && state == State.DEGRADED
                 && acknowledgement().holds();
+    }
+
+    @Override
+    public boolean isStopping() {
+        return stopping;
     }
 
     @Override

@@ -41,6 +41,9 @@ final class PrimarySide {
             case Event.Heard(Nonce session) when isCurrent(t, session) -> t.heard();
             case Event.Confirmed(Nonce session, long sentNanos)
             when isCurrent(t, session) -> t.peer.confirmedNanos = sentNanos;
+            case Event.SecondaryStopping(Nonce session)
+            when isCurrent(t, session) && t.node.ending == PeerLoss.Ending.UNANNOUNCED ->
+                t.node.ending = PeerLoss.Ending.BY_SECONDARY;
             case Event.Buffered(Nonce session, BufferUse use) when isCurrent(t, session) -> Checkpoint.buffered(t, use);
             // A secondary closes the target's connection before it answers the request to leave. If it stops too, the
             // end of the heartbeat can overtake that answer. The request fails by itself if there is none.
@@ -112,11 +115,13 @@ final class PrimarySide {
     /// Continues without the peer, or holds the guest's writes where the policy or a failed disk requires that.
     static void continueOrHold(PairTransition t, String reason) {
         boolean stops = t.settings.waitsForPeer()
+                || PeerLoss.needsOutdatedPeer(t.node)
                 || (t.record().standing() != Standing.ALONE && t.settings.onPeerLoss() == OnPeerLoss.STOP);
         // With a failed disk the secondary has the better copy, which must stay eligible for promotion.
         if (stops || (t.node.diskFailure.isPresent() && t.sharesHistory())) {
             t.degradeTo(State.DEGRADED, "the guest's writes are held: " + reason);
             t.act(new Action.OpenGuest());
+            askPeerToOutdate(t);
         } else {
             goAlone(t, reason, Claim.Terms.UNLESS_TAKEN);
         }
@@ -176,12 +181,12 @@ final class PrimarySide {
             Checkpoint.beginIfDue(t);
         } else if (mayRejoin(t)) {
             Joining.begin(t, Purpose.RESYNC, Requester.SELF, SyncMode.FULL);
+        } else if (PeerLoss.needsOutdatedPeer(t.node)) {
+            askPeerToOutdate(t);
         } else {
             // While the arbiter is unreachable, only the peer's return releases the held writes.
-            notifyPeer(t);
-            if (t.settings.onPeerLoss() == OnPeerLoss.CONTINUE
-                    && t.node.holdsWrites()
-                    && t.node.diskFailure.isEmpty()) {
+            notifyPeer(t, t.record().identity());
+            if (t.node.onPeerLoss() != OnPeerLoss.STOP && t.node.holdsWrites() && t.node.diskFailure.isEmpty()) {
                 goAlone(t, "continuing without the peer", Claim.Terms.UNLESS_TAKEN);
             }
         }
@@ -214,12 +219,27 @@ final class PrimarySide {
         }
     }
 
-    private static void notifyPeer(PairTransition t) {
+    /// Asks the peer to store that it is outdated, if the held writes wait for that. The peer of a failed disk must
+    /// stay eligible for promotion.
+    private static void askPeerToOutdate(PairTransition t) {
+        if (PeerLoss.needsOutdatedPeer(t.node) && t.node.diskFailure.isEmpty()) {
+            if (t.node.outdateNotice.isEmpty()) {
+                seekPeer(t);
+            }
+            // A secondary accepts only a descendant of its history. This one keeps the generation's number, so that a
+            // peer that was promoted meanwhile does not take it for a split brain.
+            Identity ours = t.record().identity();
+            notifyPeer(t, ours.branch(ours.generation()));
+        }
+    }
+
+    /// Sends the notice that the peer is outdated by a history, if that is due.
+    private static void notifyPeer(PairTransition t, Identity history) {
         boolean due = t.node.outdateNotice
                 .filter(it -> !it.refused() && it.call() == 0 && t.nanos - it.triedNanos() >= Timing.RETRY_NANOS)
                 .isPresent();
         if (due && t.node.state == State.DEGRADED) {
-            long call = t.send(new Message.PeerStale(t.record().identity()));
+            long call = t.send(new Message.PeerStale(history));
             t.node.outdateNotice = Optional.of(PeerState.Attempt.inFlight(call, t.nanos));
         }
     }
@@ -237,13 +257,21 @@ final class PrimarySide {
                     ? Optional.empty()
                     : Optional.of(PeerState.Attempt.waiting(t.nanos));
         }
+        // A secondary that cannot store the notice does not serve again, and needs force after its restart.
+        boolean outdated = outcome instanceof Event.Replied
+                || (outcome instanceof Event.Refused refused
+                        && refused.refusal().code() == Refusal.Code.DISK_FAILED);
+        if (outdated && PeerLoss.needsOutdatedPeer(t.node) && t.node.diskFailure.isEmpty()) {
+            t.warn("the peer has reported that it is outdated, so the held writes continue without a replica");
+            branch(t);
+        }
     }
 
     /// Gives up the role if the peer is a primary and this node has acknowledged nothing that the peer
     /// lacks. Returns whether it did.
     static boolean yieldsTo(PairTransition t, Refusal refusal) {
         boolean yields = refusal.code() == Refusal.Code.PEER_IS_PRIMARY
-                && t.settings.waitsForPeer()
+                && (t.settings.waitsForPeer() || PeerLoss.needsOutdatedPeer(t.node))
                 && t.node.holdsWrites()
                 && t.sharesHistory();
         if (yields) {
@@ -258,8 +286,7 @@ final class PrimarySide {
         Optional<Identity> ours = t.node.record.map(DurableRecord::identity);
         Refusal refusal = new Refusal(
                 Refusal.Code.PEER_IS_PRIMARY,
-                Refusal.PRIMARY_PREFIX + "; compare `lockstep colo status` on both"
-                        + " nodes, and restart the one whose data you do not need with `lockstep colo secondary --force`");
+                Refusal.PRIMARY_PREFIX + "; if that lasts, `lockstep colo status` on both nodes shows what to do");
         if (ours.isPresent()
                 && event.request() instanceof Message.PeerStale(Identity theirs)
                 && theirs.pair().equals(ours.get().pair())) {

@@ -323,7 +323,7 @@ public final class Promotion {
         Optional<String> obstacle = node.isConnected()
                 ? Optional.of("the primary is still connected"
                         + node.policy().remedies(node).connectedPrimary())
-                : dataObstacle(node, to);
+                : dataObstacle(node, to).or(() -> PeerLoss.doubt(node, to));
         return obstacle.map(reason -> reason + Advice.FORCE_HINT).or(() -> checkpointObstacle(node, to));
     }
 

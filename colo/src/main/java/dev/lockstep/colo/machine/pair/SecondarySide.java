@@ -8,6 +8,7 @@ import dev.lockstep.colo.machine.FailoverTo;
 import dev.lockstep.colo.machine.Identity;
 import dev.lockstep.colo.machine.Message;
 import dev.lockstep.colo.machine.Mode;
+import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Order;
 import dev.lockstep.colo.machine.Refusal;
 import dev.lockstep.colo.machine.Role;
@@ -39,6 +40,10 @@ final class SecondarySide {
         });
         switch (event) {
             case Event.Clock _ -> t.policy().awaitPrimary(t);
+            case Event.PeerRequest(long call, Message.WillHold(Nonce session)) -> {
+                t.node.primaryHolds |= SecondarySession.isCurrent(t, session);
+                t.accept(new Requester.Peer(call));
+            }
             case Event.PeerRequest request -> answer(t, request);
             case Event.OperatorCommand command -> execute(t, command);
             case Event.GuestWrote _ -> t.node.guestWrote = true;
@@ -118,6 +123,13 @@ final class SecondarySide {
             t.reject(requester, "the peer is beginning a session of its own");
             return;
         }
+        if (event.request() instanceof Message.PeerStale(Identity primary) && confirmsAtOnce(t, primary)) {
+            t.accept(requester);
+            if (t.node.isIdle()) {
+                outdate(t, Requester.SELF);
+            }
+            return;
+        }
         if (!t.node.isIdle() && !(waitsForPeer && event.request() instanceof Message.Query)) {
             t.defer(event);
             return;
@@ -156,9 +168,21 @@ final class SecondarySide {
             case Message.HandOver _ ->
                 t.reject(requester, "the secondary's disk is not up to date, or another member has been promoted");
             case Message.Stopping _, Message.AboutSnapshots _ -> t.reject(requester, SecondarySession.OVER);
-            case Message.Name _, Message.SetOwner _, Message.Stamp _ ->
+            case Message.Name _, Message.SetOwner _, Message.Stamp _, Message.WillHold _ ->
                 throw new IllegalStateException("handled before the protocol");
         }
+    }
+
+    /// Whether the node confirms that it is outdated before it has stored that. The primary may hold writes until the
+    /// answer, and this node's drive may hang. A promotion needs force all the same: it waits for the store, or
+    /// follows a failed flush or a restart during a session.
+    private static boolean confirmsAtOnce(PairTransition t, Identity primary) {
+        return t.settings.reliesOnPeer(t.node.mode)
+                && (t.node.isIdle() || t.node.operation instanceof PairOperation.EndingSession)
+                && t.node.record
+                        .filter(it -> it.standing() == Standing.FOLLOWING && it.open())
+                        .filter(it -> primary.descendsFrom(it.identity()))
+                        .isPresent();
     }
 
     private static Message.Known known(PairTransition t) {
@@ -250,14 +274,27 @@ final class SecondarySide {
             case Order.Resync _, Order.Switchover _, Order.Resize _, Order.Change _ ->
                 t.reject(requester, SecondarySession.NOT_PRIMARY);
             case Order.Quit order
-            when t.node.state == State.RUNNING && t.nanos - order.latestNanos() < 0 -> t.defer(command);
+            when t.node.state == State.RUNNING && t.nanos - order.latestNanos() < 0 -> {
+                t.node.stopping = true;
+                t.defer(command);
+            }
             case Order.Quit _ -> {
+                t.node.stopping &= t.node.state == State.RUNNING;
                 t.act(new Action.ShutGuest());
                 t.node.operation = new Operation.Stopping(fence(t, "the node was asked to stop"), requester);
             }
             case Order.AwaitRestart _ -> t.reject(requester, "a pair has no members");
             case Order.AboutSnapshots _ -> t.reject(requester, "a pair has no snapshots");
             case Order.Acquire _, Order.Supervise _ -> throw new IllegalStateException("handled in every role");
+        }
+    }
+
+    /// Exits after the session has been closed. A node that leaves a running primary first stores that it is outdated.
+    private static void stop(PairTransition t, Requester requester) {
+        if (t.node.stopping && t.settings.reliesOnPeer(t.node.mode) && t.sharesHistory()) {
+            t.node.operation = new Operation.Stopping(t.store(t.record().as(Standing.STALE)), requester);
+        } else {
+            t.exit(requester);
         }
     }
 
@@ -269,7 +306,7 @@ final class SecondarySide {
             case PairOperation.DroppingSnapshot operation -> dropSnapshot(t, operation);
             case Growing operation -> grow(t, operation);
             case PairOperation.EndingSession _ -> t.idle();
-            case Operation.Stopping operation -> t.exit(operation.requester());
+            case Operation.Stopping operation -> stop(t, operation.requester());
             default -> {}
         }
     }
