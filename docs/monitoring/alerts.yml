@@ -105,7 +105,7 @@ groups:
         expr: lockstep_hub_kept_points > 0
         labels: {severity: warning}
         annotations:
-          summary: 'The disks of {{ $labels.machine }} may have been changed without their agent. Check them before the earlier recovery point expires, or a full hub deletes it. `lockstep hub points --json` marks it as kept.'
+          summary: 'The disks of {{ $labels.machine }} may have been changed without their agent, or a failback has replaced unreplicated writes. Follow `lockstep hub status` before the earlier recovery point expires, or a full hub deletes it. `lockstep hub points --json` marks it as kept.'
 
       - alert: LockstepHubAwaitsConsent
         expr: lockstep_hub_agents_awaiting_consent > 0

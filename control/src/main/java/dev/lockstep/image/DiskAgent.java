@@ -1,15 +1,20 @@
 package dev.lockstep.image;
 
+import static java.nio.charset.StandardCharsets.UTF_8;
+
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.open.OptionReader;
 import dev.lockstep.block.open.Options;
+import dev.lockstep.image.switches.ImagePlace;
 import dev.lockstep.nbd.tls.TlsCredentials;
 import dev.lockstep.qmp.QmpServer;
 import java.io.Closeable;
+import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.Set;
+import java.util.UUID;
 import java.util.function.Function;
 import java.util.function.Predicate;
 
@@ -18,6 +23,11 @@ import java.util.function.Predicate;
 public interface DiskAgent extends Closeable {
     /// The QMP event for a change of an agent's state.
     String STATE_CHANGED = "AGENT_STATE_CHANGED";
+
+    /// Follows the name of an image in the default name of its write-intent bitmap.
+    ///
+    /// @hidden
+    String BITMAP_SUFFIX = ".repagent";
 
     /// Starts to replicate a disk, until the returned device is closed.
     ///
@@ -32,6 +42,21 @@ public interface DiskAgent extends Closeable {
         BlockDevice device = protect(volume, disk, log);
         setImageFile(volume, image);
         return device;
+    }
+
+    /// Returns the default file for the write-intent bitmap of a volume. That is beside its image, or in the state
+    /// directory if the image is not a regular file.
+    ///
+    /// @hidden
+    static Path defaultBitmap(String volume, Path image) {
+        if (Files.isRegularFile(image)) {
+            return Path.of(image + BITMAP_SUFFIX);
+        }
+        boolean isDevice = Files.exists(image) && !Files.isDirectory(image);
+        String key = isDevice ? ImagePlace.of(image.toAbsolutePath().toString()).identity() : image.toString();
+        return StateDirectories.of("agent")
+                .getFirst()
+                .resolve("%s-%s.repagent".formatted(volume, UUID.nameUUIDFromBytes(key.getBytes(UTF_8))));
     }
 
     /// Returns the replication status.

@@ -1,5 +1,6 @@
 package dev.lockstep.image;
 
+import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.graph.EncryptionRule;
 import dev.lockstep.block.graph.Node;
@@ -18,7 +19,7 @@ import org.jspecify.annotations.Nullable;
 /// | `agent` | the ID of a `repagent` object |
 /// | `volume` | the disk's name on the hub |
 /// | `file` | the disk |
-/// | `log` | the write-intent bitmap's file; by default the disk's name plus `.repagent` |
+/// | `log` | the write-intent bitmap's file; by default the current image's name plus `.repagent` |
 /// | `decrypt` | allows an encrypted disk, which the hub stores as plain text |
 @SuppressWarnings("InvalidParam") // The comment names an option.
 record RepagentOpener(Function<String, @Nullable DiskAgent> agents) implements Opener {
@@ -43,13 +44,18 @@ record RepagentOpener(Function<String, @Nullable DiskAgent> agents) implements O
                         "Put the repagent node below the luks node of a LUKS image, or give it decrypt=true");
             }
             Path image = Path.of(file.filename());
-            if (log == null && !Files.isRegularFile(image)) {
+            Path place = log == null ? DiskAgent.defaultBitmap(volume, image) : Path.of(log);
+            // Only a disk that has been moved there has a bitmap in the state directory.
+            if (log == null && !Files.isRegularFile(image) && !Files.exists(place)) {
                 throw options.invalid(
                         "the disk is not a local file; pass log=FILE to choose where the agent stores its "
                                 + "write-intent bitmap");
             }
-            Path place = log == null ? Path.of(image + ".repagent") : Path.of(log);
-            return agent.protect(volume, file.gate(), place, image);
+            BlockDevice device = agent.protect(volume, file.gate(), place, image);
+            if (log == null && device instanceof ReplicatedDisk replicated) {
+                replicated.keepBitmapWithImage();
+            }
+            return device;
         };
     }
 }

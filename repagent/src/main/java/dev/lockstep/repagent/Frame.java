@@ -22,11 +22,13 @@ record Frame(int number, ByteBuffer command, ByteBuffer data) {
     private static final int RANGE_BYTES = 4 * Long.BYTES;
 
     /// The buffer size for a command. Every command of this version fits.
-    private static final int COMMAND_BYTES = 64;
+    private static final int COMMAND_BYTES = 72;
 
     /// The index of a state is its number on the wire.
     private static final List<FileState> FILE_STATES =
             List.of(FileState.UNREPORTED, FileState.UNTOUCHED, FileState.CHANGED, FileState.OTHER_DATA);
+
+    private static final List<DiskContent> CONTENTS = List.of(DiskContent.values());
 
     static Frame of(Message message) {
         ByteBuffer command = littleEndian(COMMAND_BYTES);
@@ -94,13 +96,14 @@ record Frame(int number, ByteBuffer command, ByteBuffer data) {
                         .putLong(m.history())
                         .putLong(m.token());
             case Message.Refused m -> to.putInt(m.code());
-            case Message.HistoryReq _ -> to.putInt(0);
+            case Message.HistoryReq m -> to.putInt(0).putLong(m.history());
             case Message.HistoryRes m ->
                 m.position()
                         .appendTo(put(to, m.generation()))
                         .put(new byte[3 * Integer.BYTES])
                         .putInt(untrackedSamples(m.files()))
-                        .putLong(FILE_STATES.indexOf(m.files()));
+                        .putLong(FILE_STATES.indexOf(m.files()))
+                        .putLong(CONTENTS.indexOf(m.content()));
             case Message.ReportVmVolumes m -> to.putInt(m.volumes().size());
             case Message.StartProtect m -> to.putLong(m.volumeId());
             case Message.ProtectedWrite m ->
@@ -166,9 +169,15 @@ record Frame(int number, ByteBuffer command, ByteBuffer data) {
             case Protocol.REFUSED ->
                 from.hasRemaining() ? new Message.Refused(text(data), from.getInt()) : new Message.Refused(text(data));
             case Protocol.HISTORY_REQ ->
-                new Message.HistoryReq(text(data.position(data.position() + from.getInt() * SAMPLE_BYTES)));
+                new Message.HistoryReq(
+                        text(data.position(data.position() + from.getInt() * SAMPLE_BYTES)), optionalLong(from));
             case Protocol.HISTORY_RES ->
-                new Message.HistoryRes(text(data), uuid(from), Position.read(from), fileState(from));
+                new Message.HistoryRes(
+                        text(data),
+                        uuid(from),
+                        Position.read(from),
+                        fileState(from),
+                        CONTENTS.get(Math.clamp(optionalLong(from), 0, CONTENTS.size() - 1)));
             case Protocol.REPORT_VM_VOLUMES -> new Message.ReportVmVolumes(volumes(from.getInt(), data));
             case Protocol.START_PROTECT -> new Message.StartProtect(from.getLong(), text(data));
             case Protocol.PROTECTED_WRITE ->

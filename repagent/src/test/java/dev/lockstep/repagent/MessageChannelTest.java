@@ -29,8 +29,8 @@ class MessageChannelTest {
             new Message.Welcome(1, GENERATION, 16, false, -3, 4),
             new Message.Refused("any text", Message.Refused.RECOVERED),
             new Message.Refused("vm1 was recovered at the hub", Message.Refused.OTHER),
-            new Message.HistoryReq("V1"),
-            new Message.HistoryRes("V1", GENERATION, new Position(1, 2, 3), FileState.OTHER_DATA),
+            new Message.HistoryReq("V1", 7),
+            new Message.HistoryRes("V1", GENERATION, new Position(1, 2, 3), FileState.OTHER_DATA, DiskContent.DATA),
             new Message.StartProtect(3, "V1"),
             new Message.ProtectedWrite(3, 8, 1, 0, 18, SECTOR),
             new Message.ProtectedWrite(3, 8, 1 << 20, 0, 19, Message.NOTHING),
@@ -93,7 +93,7 @@ class MessageChannelTest {
         String reply = "524550414c0000003800000002000000" + "00".repeat(40) + "01000000".repeat(4) + "5631";
         try (MessageChannel receiver =
                 new MessageChannel(new Wire(HexFormat.of().parseHex(request + reply)))) {
-            assertEquals(new Message.HistoryReq("V1"), receiver.read());
+            assertEquals(new Message.HistoryReq("V1", 0), receiver.read());
             assertEquals(
                     new Message.HistoryRes("V1", new UUID(0, 0), Position.NONE, FileState.UNREPORTED), receiver.read());
         }

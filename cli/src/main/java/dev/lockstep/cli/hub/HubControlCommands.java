@@ -179,16 +179,23 @@ final class HubControlCommands {
             description = {
                 "Accept an agent that lacks the machine's current token: its disks are new, outdated, or were moved without their .repagent files.",
                 "",
-                "The agent's disks then overwrite the replica. If the machine has been failed over to the hub, "
-                        + "the failback overwrites the agent's disks instead."
+                "The agent's disks then overwrite the replica, and the hub keeps the last recovery point before that. If the machine has been failed over to the hub, "
+                        + "the failback overwrites the agent's disks instead, which must be blank or the machine's own."
             })
     static final class Accept extends MachineCommand {
         @Parameters(index = "1", paramLabel = "AGENT", description = "The ID from `hub status` or the agent's log.")
         private String agent = "";
 
+        @Option(
+                names = "--force",
+                description = "Let a failback erase disks with unknown data. Without a failover, let the last recovery "
+                        + "point count towards --space like any other.")
+        private boolean force;
+
         @Override
         void run() throws IOException, InterruptedException {
-            JsonNode _ = execute("hub-accept", machine().put("agent", agent));
+            var arguments = machine().put("agent", agent);
+            JsonNode _ = execute("hub-accept", force ? arguments.put("force", true) : arguments);
         }
     }
 
@@ -199,7 +206,7 @@ final class HubControlCommands {
             description = {
                 "Fail back: copy the disks of a recovered machine to its source host while the guest keeps running.",
                 "",
-                "This overwrites the disks on the source host. Start the agent there; it blocks access to "
+                "This overwrites the disks on the source host. If they have writes that never reached the hub, the hub first keeps them as a recovery point, which `hub status` names. Start the agent there; it blocks access to "
                         + "them until the failback completes. When `hub status` shows that little is left, stop the "
                         + "guests on both hosts. After the disks have been unused for 5 seconds, the agent serves them and "
                         + "replication resumes."
@@ -218,9 +225,17 @@ final class HubControlCommands {
                         "Replace the blocks that `hub status` reports as damaged with zeroes. Their data is lost.")
         private boolean zeroDamaged;
 
+        @Option(
+                names = "--discard-unreplicated",
+                description = "Erase the writes on the source host that never reached the hub, without keeping them.")
+        private boolean discardUnreplicated;
+
         @Override
         void run() throws IOException, InterruptedException {
             var arguments = force ? machine().put("force", true) : machine();
+            if (discardUnreplicated) {
+                arguments.put("discard-unreplicated", true);
+            }
             JsonNode _ = execute("hub-return", zeroDamaged ? arguments.put("zero-damaged", true) : arguments);
         }
     }

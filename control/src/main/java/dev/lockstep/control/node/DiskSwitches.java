@@ -15,6 +15,7 @@ import dev.lockstep.block.open.Options;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.control.command.Drain;
 import dev.lockstep.control.lookup.NodeNames;
+import dev.lockstep.image.ReplicatedDisk;
 import dev.lockstep.image.switches.DiskRecords;
 import dev.lockstep.image.switches.ImagePlace;
 import dev.lockstep.image.switches.NamedImage;
@@ -103,7 +104,6 @@ public final class DiskSwitches implements SwitchRecorder {
     /// Begins to record the switches of a disk that has been opened.
     public void track(Node node, StartNodes.Origin origin) throws IOException {
         store = origin.store();
-        graph.setRecorder(this);
         Node top = image(node);
         Current recorded = origin.followed();
         ImagePlace named = origin.image().place();
@@ -129,7 +129,6 @@ public final class DiskSwitches implements SwitchRecorder {
     /// @param server the address of the server's monitor
     public void trackAdded(SwitchStore store, String server) {
         this.store = store;
-        graph.setRecorder(this);
         added = new Start(server, List.of());
     }
 
@@ -175,7 +174,6 @@ public final class DiskSwitches implements SwitchRecorder {
 
     /// Lets the nodes that are open now close when a switch leaves them unused.
     public void closeWhenLeft() {
-        graph.setRecorder(this);
         graph.nodes().forEach(node -> unowned.add(node.name()));
     }
 
@@ -199,6 +197,17 @@ public final class DiskSwitches implements SwitchRecorder {
 
     @Override
     public void record(Set<Node> changed, Map<Node, Node> replaced) throws BlockException {
+        FileCalls.Action<BlockException> commit = () -> recordImages(changed, replaced);
+        for (Node node : graph.nodes()) {
+            if (changed.contains(node) && node.bare() instanceof ReplicatedDisk disk) {
+                FileCalls.Action<BlockException> rest = commit;
+                commit = () -> disk.switchImage(Path.of(image(node).filename()), rest);
+            }
+        }
+        commit.run();
+    }
+
+    private void recordImages(Set<Node> changed, Map<Node, Node> replaced) throws BlockException {
         Map<String, Disk> switched = new HashMap<>();
         List<Disk> written = new ArrayList<>();
         List<Disk> quorums = new ArrayList<>();

@@ -104,6 +104,7 @@ public final class NodeCommands {
         this.graph = names.graph();
         this.drivers = drivers;
         this.switches = new DiskSwitches(graph, this);
+        graph.setRecorder(switches);
     }
 
     public DiskSwitches switches() {

@@ -217,6 +217,18 @@ public final class Agent implements DiskAgent {
         volumes.stream().filter(each -> each.name.equals(volume)).forEach(each -> each.image = image);
     }
 
+    /// Makes the record of a clean stop describe the image to which a disk has switched.
+    void followImage(Volume volume, Path image) {
+        volume.image = image;
+        try {
+            LastState last = new LastState(image);
+            last.followNode(volume.logFile);
+            lastStates.put(volume.name, last);
+        } catch (IOException e) {
+            LOG.warn("cannot examine {}, so the next start compares all of it: {}", image, e.getMessage());
+        }
+    }
+
     @Override
     public void watchGuests(Predicate<BlockDevice> hasGuest) {
         isInUse = hasGuest;

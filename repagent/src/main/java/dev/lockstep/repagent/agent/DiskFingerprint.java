@@ -46,6 +46,10 @@ record DiskFingerprint(long size, int files, List<Integer> sums) {
         to.putInt(Digests.crc32c(to.slice(0, CHECKED_BYTES)));
     }
 
+    DiskFingerprint withFiles(int identity) {
+        return new DiskFingerprint(size, identity, sums);
+    }
+
     /// Reads the probes in some regions again, or all of them for another size.
     DiskFingerprint update(Volume volume, int identity, ClusterBitmap regions) {
         long bytes = volume.size;

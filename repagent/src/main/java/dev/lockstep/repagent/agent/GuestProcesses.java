@@ -16,6 +16,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
+import java.util.function.Supplier;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
@@ -24,12 +25,14 @@ import org.slf4j.LoggerFactory;
 ///
 /// **Format:** one line for each process, with its [ProcessIdentity].
 final class GuestProcesses {
+    static final String SUFFIX = ".guests";
+
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.repagent");
 
     /// How long a process stays in the file after its connection has ended. A stop disconnects the clients first.
     private static final Duration STOP_TIME = Duration.ofSeconds(30);
 
-    private final Path file;
+    private final Supplier<Path> log;
     private final Map<Integer, Deadline> recent = new HashMap<>();
     private List<String> stored;
     private Optional<String> reported = Optional.empty();
@@ -38,8 +41,8 @@ final class GuestProcesses {
     private volatile List<Integer> absent = List.of();
 
     /// Loads the file beside a write-intent bitmap.
-    GuestProcesses(Path log) {
-        file = Path.of(log + ".guests");
+    GuestProcesses(Supplier<Path> log) {
+        this.log = log;
         stored = read();
         // The program that has started this agent is not a forgotten guest.
         absent = stored.stream()
@@ -48,13 +51,17 @@ final class GuestProcesses {
                 .toList();
     }
 
+    private Path file() {
+        return Path.of(log.get() + SUFFIX);
+    }
+
     private List<String> read() {
         try {
-            return Files.readAllLines(file);
+            return Files.readAllLines(file());
         } catch (NoSuchFileException _) {
             return List.of();
         } catch (IOException e) {
-            LOG.warn("cannot read {}, so a failback may miss an idle guest: {}", file, e.getMessage());
+            LOG.warn("cannot read {}, so a failback may miss an idle guest: {}", file(), e.getMessage());
             return List.of();
         }
     }
@@ -66,7 +73,7 @@ final class GuestProcesses {
     /// Records the processes that are connected now. The file needs no sync, because a reboot ends them all.
     void update(Set<Integer> connected) {
         absent = absent.stream()
-                .filter(id -> !connected.contains(id) && isStored(id) && !Files.notExists(file))
+                .filter(id -> !connected.contains(id) && isStored(id) && !Files.notExists(file()))
                 .toList();
         recent.values().removeIf(Deadline::hasPassed);
         connected.forEach(id -> recent.put(id, Deadline.after(STOP_TIME)));
@@ -80,10 +87,10 @@ final class GuestProcesses {
             stored = lines;
             try {
                 Object _ = FileCalls.call(() -> lines.isEmpty()
-                        ? Files.deleteIfExists(file)
-                        : Files.write(SideFiles.createIfMissing(file), lines));
+                        ? Files.deleteIfExists(file())
+                        : Files.write(SideFiles.createIfMissing(file()), lines));
             } catch (IOException e) {
-                LOG.warn("cannot write {}, so a failback may miss an idle guest: {}", file, e.getMessage());
+                LOG.warn("cannot write {}, so a failback may miss an idle guest: {}", file(), e.getMessage());
             }
         }
     }
@@ -101,6 +108,6 @@ final class GuestProcesses {
                 .findFirst()
                 .map(id -> ("process %d used a disk before the agent restarted, and may reconnect. Stop it. If it has "
                                 + "closed the disk, delete %s instead")
-                        .formatted(id, file));
+                        .formatted(id, file()));
     }
 }

@@ -122,14 +122,16 @@ final class HubSession implements Closeable {
         send(new Message.Hello(Protocol.VERSION, baseline(volumes), outgoing.number(), machine, agent));
         Message reply = firstReply();
         Map<Volume, Long> hubNumbers = new HashMap<>();
-        for (long number = 0; reply instanceof Message.HistoryReq(String name); number++, reply = receive()) {
+        for (long number = 0;
+                reply instanceof Message.HistoryReq(String name, long history);
+                number++, reply = receive()) {
             Optional<Volume> requested =
                     volumes.stream().filter(volume -> volume.name.equals(name)).findAny();
             if (requested.isPresent()) {
                 hubNumbers.put(requested.get(), number);
             }
             send(requested
-                    .map(volume -> volume.history.report())
+                    .map(volume -> volume.history.report(history))
                     .orElse(new Message.HistoryRes("", WriteIntentFile.NOTHING, Position.NONE, FileState.UNTOUCHED)));
         }
         for (; reply instanceof StaleRes(List<Message.Range> ranges); reply = receive()) {

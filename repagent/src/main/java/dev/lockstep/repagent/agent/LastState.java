@@ -25,6 +25,8 @@ import org.slf4j.LoggerFactory;
 /// modification time are stored beside the write-intent bitmap. After a crash, the bitmap's own modification time
 /// shows when the agent last ran. The disk's other files, such as backing images, follow on further lines.
 public final class LastState implements AutoCloseable {
+    static final String SUFFIX = ".closed";
+
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.repagent");
 
     private static final Duration CRASH_MARGIN = Duration.ofMillis(FileVersion.AGENT_MARGIN_MILLIS);
@@ -83,7 +85,7 @@ public final class LastState implements AutoCloseable {
     }
 
     private static Path note(Path log) {
-        return Path.of(log + ".closed");
+        return Path.of(log + SUFFIX);
     }
 
     /// Whether the file was modified after it was closed, or after its agent crashed.

@@ -6,13 +6,16 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.Capabilities.Support;
+import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.RangeLock.Hold;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Resizable;
+import dev.lockstep.image.DiskAgent;
 import dev.lockstep.image.ReplicatedDisk;
 import dev.lockstep.repagent.Message;
 import java.nio.ByteBuffer;
+import java.nio.file.Path;
 import java.util.Set;
 
 /// The filter that replicates a guest's writes. A write goes to the disk and is then queued for the hub. The guest
@@ -23,6 +26,7 @@ final class ProtectedDisk extends FilterDevice implements Resizable, ReplicatedD
     private final Agent agent;
     private final Volume volume;
     private final SendQueue outgoing;
+    private volatile boolean isBitmapWithImage;
 
     ProtectedDisk(Agent agent, Volume volume, SendQueue outgoing) {
         super(volume.disk);
@@ -82,6 +86,25 @@ final class ProtectedDisk extends FilterDevice implements Resizable, ReplicatedD
     @Override
     public void compareAll() throws BlockException {
         volume.compareAll(outgoing);
+    }
+
+    @Override
+    public void keepBitmapWithImage() {
+        isBitmapWithImage = true;
+    }
+
+    @Override
+    public void switchImage(Path image, FileCalls.Action<BlockException> commit) throws BlockException {
+        boolean hasMoved = !image.equals(volume.image);
+        if (hasMoved && isBitmapWithImage) {
+            new BitmapMove(volume, DiskAgent.defaultBitmap(volume.name, image)).run(commit);
+        } else {
+            commit.run();
+        }
+        if (hasMoved) {
+            agent.followImage(volume, image);
+        }
+        volume.history.storeIdentity();
     }
 
     @Override

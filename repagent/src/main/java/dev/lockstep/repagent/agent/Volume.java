@@ -39,12 +39,15 @@ final class Volume {
     volatile WriteIntentBitmap log;
     final VolumeHistory history;
     final GuestProcesses guests;
-    private final Path logFile;
+
+    /// The file of `log`. A [BitmapMove] changes both.
+    volatile Path logFile;
+
     final RangeLock ranges = new RangeLock(SECTOR_BYTES);
 
-    /// Serialises the background work on the bitmaps, [#adoptSize] and [#closeLog]. Taken before any range.
-    /// Guests never take it.
-    private final ReentrantLock maintenance = new ReentrantLock();
+    /// Serialises the background work on the bitmaps, [#adoptSize], [#closeLog] and a [BitmapMove]. Taken before
+    /// any range. Guests never take it.
+    final ReentrantLock maintenance = new ReentrantLock();
 
     private boolean isClosed;
 
@@ -95,7 +98,7 @@ final class Volume {
         this.disk = disk;
         this.logFile = logFile;
         this.size = disk.size();
-        this.log = openLog(size);
+        this.log = openLog(logFile, size);
         returning = log.baseline().equals(Protocol.RETURNING);
         long clusters = Math.ceilDiv(size, (long) Protocol.CLUSTER_BYTES);
         stale = new ClusterBitmap(clusters);
@@ -105,12 +108,12 @@ final class Volume {
         log.addMarkedTo(suspect, Protocol.CLUSTER_BYTES);
         stale.setAll(suspect);
         history = new VolumeHistory(this);
-        guests = new GuestProcesses(logFile);
+        guests = new GuestProcesses(() -> this.logFile);
     }
 
-    private WriteIntentFile openLogFile(long bytes) throws BlockException {
+    private static WriteIntentFile openLogFile(Path file, long bytes) throws BlockException {
         try {
-            return WriteIntentFile.open(logFile, bytes);
+            return WriteIntentFile.open(file, bytes);
         } catch (BlockException e) {
             if (e.kind() != BlockException.Kind.INVALID) {
                 throw e;
@@ -121,8 +124,8 @@ final class Volume {
         }
     }
 
-    private WriteIntentBitmap openLog(long bytes) throws BlockException {
-        return new WriteIntentBitmap(logFile, openLogFile(bytes), bytes, new WriteIntentBitmap.Listener() {
+    WriteIntentBitmap openLog(Path file, long bytes) throws BlockException {
+        return new WriteIntentBitmap(file, openLogFile(file, bytes), bytes, new WriteIntentBitmap.Listener() {
             @Override
             public void disabled(BlockException cause) {
                 LOG.warn(
@@ -190,7 +193,7 @@ final class Volume {
             try (Hold _ = ranges.exclusive(0, bytes)) {
                 boolean wasDisabled = log.isDisabled();
                 log.close();
-                log = openLog(bytes);
+                log = openLog(logFile, bytes);
                 if (wasDisabled) {
                     log.disown();
                 }
@@ -478,6 +481,8 @@ final class Volume {
 
     /// Ends a failback: the disk equals the replica. Called under the queue's lock.
     void endReturn() {
+        // The hub acknowledges none of the reads of a failback.
+        unconfirmed.moveTo(stale);
         suspect.clear();
         stale.clear();
         returning = false;

@@ -7,6 +7,8 @@ import dev.lockstep.block.Digests;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.file.ImageIdentity;
 import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.open.BlankCheck;
+import dev.lockstep.repagent.DiskContent;
 import dev.lockstep.repagent.FileState;
 import dev.lockstep.repagent.Message.HistoryRes;
 import dev.lockstep.repagent.Message.Welcome;
@@ -17,6 +19,8 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.List;
 import java.util.concurrent.locks.ReentrantLock;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
 
 /// The agent's evidence that a disk shares a history with its replica. It is stored in the header of the
 /// write-intent bitmap, so it is always copied, restored and deleted together with the marks.
@@ -25,6 +29,8 @@ import java.util.concurrent.locks.ReentrantLock;
 /// [DiskFingerprint]. The history is combined with the hash code of the volume's name, so that the bitmap of another
 /// volume has another history.
 final class VolumeHistory {
+    private static final Logger LOG = LoggerFactory.getLogger("lockstep.repagent");
+
     private static final int CHECKED_BYTES = 3 * Long.BYTES + 1;
     private static final int DEPOSED = 2;
 
@@ -37,7 +43,7 @@ final class VolumeHistory {
     private final Volume volume;
 
     /// Keeps the stores in order. Guests never take it.
-    private final ReentrantLock storing = new ReentrantLock();
+    final ReentrantLock storing = new ReentrantLock();
 
     private volatile Position stored = Position.NONE;
 
@@ -51,6 +57,10 @@ final class VolumeHistory {
 
     private volatile boolean hubStoresPositions;
     private volatile boolean isDeposed;
+
+    /// Whether the name of an unfinished failback's target leads to another device. It is not stored, so that the right
+    /// device can come back.
+    private volatile boolean isOtherDevice;
 
     VolumeHistory(Volume volume) throws BlockException {
         this.volume = volume;
@@ -88,12 +98,15 @@ final class VolumeHistory {
     ///
     /// @param isModified whether its files have other times
     void checkFiles(boolean isModified, SendQueue outgoing) throws BlockException {
+        boolean hasOtherFiles = fingerprint.files() != 0 && fingerprint.files() != openedFiles;
         if (volume.returning) {
+            isOtherDevice = hasOtherFiles
+                    && openedNames.stream().map(VolumeHistory::identity).anyMatch(ImageIdentity::isOfDevice);
             return;
         }
         if (fingerprint.isContradictedBy(volume)) {
             files = FileState.OTHER_DATA;
-        } else if (isModified || (fingerprint.files() != 0 && fingerprint.files() != openedFiles)) {
+        } else if (isModified || hasOtherFiles) {
             files = files == FileState.UNTOUCHED ? FileState.CHANGED : files;
         }
         if (files != FileState.UNTOUCHED) {
@@ -105,13 +118,29 @@ final class VolumeHistory {
 
     /// Stores the fingerprint, before the marks of some regions are cleared. Called by one thread at a time.
     void storeFingerprint(ClusterBitmap regions, SendQueue outgoing) throws BlockException {
-        DiskFingerprint next = DiskFingerprint.NONE;
         // A failback writes without marks.
-        if (!volume.returning) {
-            List<String> names = Node.filesBehind(volume.disk);
-            next = fingerprint.update(volume, names.equals(openedNames) ? openedFiles : identify(names), regions);
+        checkpoint(volume.returning ? fingerprint : fingerprint.update(volume, currentFiles(), regions), outgoing);
+    }
+
+    private int currentFiles() {
+        List<String> names = Node.filesBehind(volume.disk);
+        return names.equals(openedNames) ? openedFiles : identify(names);
+    }
+
+    /// Stores which files the disk has after a switch. A failure only causes a comparison at the next start.
+    void storeIdentity() {
+        storing.lock();
+        try {
+            int now = currentFiles();
+            if (now != fingerprint.files() && !isOtherDevice) {
+                fingerprint = fingerprint.withFiles(now);
+                store(stored);
+            }
+        } catch (BlockException e) {
+            LOG.warn("cannot store the files of volume '{}': {}", volume.name, e.getMessage());
+        } finally {
+            storing.unlock();
         }
-        checkpoint(next, outgoing);
     }
 
     private ByteBuffer combineWithName(ByteBuffer note) {
@@ -124,8 +153,20 @@ final class VolumeHistory {
 
     /// Returns the evidence for the hub. A token without a generation shows that the bitmap may be unable to store the
     /// next token.
-    HistoryRes report() {
-        return new HistoryRes(volume.name, volume.log.baseline(), position(), files);
+    ///
+    /// @param history the hub's history, or 0 if it is unknown
+    HistoryRes report(long history) {
+        // The disk of an unfinished failback is inconsistent, whatever it was to another hub.
+        boolean isOtherHub = history != 0 && history != stored.history();
+        boolean hasLeft = isOtherHub && stored.token() != 0 && !volume.returning;
+        Position position = hasLeft ? new FormerPositions(volume).find(history).orElse(position()) : position();
+        FileState state = isOtherDevice ? FileState.OTHER_DATA : files;
+        DiskContent content = DiskContent.UNREPORTED;
+        // An ordinary reconnection must not wait for the disk.
+        if (volume.isNew() || hasLeft || state != FileState.UNTOUCHED) {
+            content = BlankCheck.isBlank(volume.disk, /* needsProof= */ false) ? DiskContent.BLANK : DiskContent.DATA;
+        }
+        return new HistoryRes(volume.name, volume.log.baseline(), position, state, content);
     }
 
     /// Starts a connection. The position changes last, because until then it shows why the marks are incomplete.
@@ -136,9 +177,12 @@ final class VolumeHistory {
             Position next = hubStoresPositions
                     ? new Position(welcome.history(), welcome.token(), welcome.sequence())
                     : new Position(stored.history(), stored.token(), welcome.sequence());
+            if (next.history() != stored.history()) {
+                new FormerPositions(volume).leave(position());
+            }
             if (welcome.returning()) {
                 volume.beginReturn();
-                fingerprint = DiskFingerprint.NONE;
+                fingerprint = DiskFingerprint.NONE.withFiles(currentFiles());
             } else if (!volume.log.baseline().equals(welcome.generation())
                     || acknowledged > welcome.sequence()
                     || (stored.token() != 0 && stored.history() != next.history())) {
@@ -151,6 +195,7 @@ final class VolumeHistory {
             }
             files = FileState.UNTOUCHED;
             isDeposed = false;
+            isOtherDevice = false;
             acknowledged = welcome.sequence();
             store(next);
         } finally {
@@ -173,7 +218,7 @@ final class VolumeHistory {
         storing.lock();
         try {
             DiskFingerprint before = fingerprint;
-            fingerprint = volume.returning ? DiskFingerprint.NONE : now;
+            fingerprint = volume.returning ? before : now;
             if (acknowledged != stored.acknowledged() || !fingerprint.equals(before)) {
                 boolean hasAdvanced = acknowledged != stored.acknowledged();
                 store(position());
@@ -206,13 +251,22 @@ final class VolumeHistory {
     }
 
     private void store(Position position) throws BlockException {
+        volume.log.storeNote(note(position));
+        stored = position;
+    }
+
+    /// Returns what the bitmap's header stores. The caller holds `storing`.
+    ByteBuffer note() {
+        return note(stored);
+    }
+
+    private ByteBuffer note(Position position) {
         int flags = (isDeposed ? DEPOSED : 0)
                 | (files == FileState.UNTOUCHED ? 0 : CHANGED)
                 | (files == FileState.OTHER_DATA ? OTHER_DATA : 0);
         ByteBuffer note = position.appendTo(ByteBuffer.allocate(SECTOR_BYTES)).put((byte) flags);
         note.putInt(Digests.crc32c(combineWithName(note).slice(0, CHECKED_BYTES)));
         fingerprint.write(note.slice(FINGERPRINT_AT, SECTOR_BYTES - FINGERPRINT_AT));
-        volume.log.storeNote(note.clear());
-        stored = position;
+        return note.clear();
     }
 }

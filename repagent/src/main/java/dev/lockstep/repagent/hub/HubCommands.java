@@ -83,13 +83,24 @@ final class HubCommands {
             @Argument(
                     value = "Replace the blocks of the recovered disks that are reported as damaged with zeroes.",
                     otherwise = "false")
-            boolean zeroDamaged) {}
+            boolean zeroDamaged,
+
+            @Argument(
+                    value = "Do not keep the source host's unreplicated writes as a recovery point.",
+                    otherwise = "false")
+            boolean discardUnreplicated) {}
 
     private record Accept(
             @Argument("The name of the machine.") String machine,
 
             @Argument("The ID from the `advice` of `hub-status`.")
-            String agent) {}
+            String agent,
+
+            @Argument(
+                    value =
+                            "Let a failback erase disks with unknown data. Without a failover, do not keep the last recovery point.",
+                    otherwise = "false")
+            boolean force) {}
 
     private record TimelineQuery(
             @Argument("The name of a machine. Default: all machines.") @Nullable
@@ -111,7 +122,7 @@ final class HubCommands {
                         this::status),
                 new Command<>(
                         "hub-points",
-                        "Returns the recovery points of a machine, oldest first. `kept` marks the last one before a disk was compared in full.",
+                        "Returns the recovery points of a machine, oldest first. `kept` marks the last one before a disk was compared in full, and one with the writes that a failback has replaced.",
                         OneMachine.class,
                         this::points),
                 new Command<>("hub-mark", "Creates a named recovery point and returns it.", Mark.class, this::mark),
@@ -131,12 +142,12 @@ final class HubCommands {
                         Return.class,
                         given -> hub.known(given.machine())
                                 .failover()
-                                .startFailback(given.force(), given.zeroDamaged())),
+                                .startFailback(given.force(), given.zeroDamaged(), given.discardUnreplicated())),
                 Command.action(
                         "hub-accept",
                         "Accepts an agent that lacks the current token. Its disks overwrite the replica; if the machine is recovered, the failback overwrites its disks.",
                         Accept.class,
-                        given -> hub.known(given.machine()).agents().accept(given.agent())),
+                        given -> hub.known(given.machine()).agents().accept(given.agent(), given.force())),
                 Command.action(
                         "hub-verify",
                         "Starts to verify the checksums of all stored data in the background, unless that is already running.",

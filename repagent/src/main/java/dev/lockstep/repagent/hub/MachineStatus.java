@@ -35,7 +35,7 @@ import org.jspecify.annotations.Nullable;
 /// @param moments the number of recovery points
 /// @param journalBytes the size of the journal
 /// @param pointsDeletedEarly the number of recovery points deleted for lack of space
-/// @param keptPoints the number of recovery points that are kept from before a comparison
+/// @param keptPoints the number of recovery points that are kept from before a comparison or a failback
 /// @param damagedFiles the number of files with known damage
 /// @param uncheckedBytes the size of the image ranges whose checksums are still being computed
 /// @param maxLagSeconds the greatest lag at which the machine is protected
@@ -170,7 +170,7 @@ record MachineStatus(
         List<String> all = disks.record().volumes().stream().map(Volume::name).toList();
         return all.stream()
                 .filter(name -> covered.stream().map(Volume::name).noneMatch(name::equals))
-                .filter(name -> disks.isRemoved(all.indexOf(name)) == isRemoved)
+                .filter(name -> disks.isRemoved(all.indexOf(name)) == isRemoved && !disks.isForgotten(name))
                 .toList();
     }
 

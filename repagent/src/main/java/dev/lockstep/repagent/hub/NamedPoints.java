@@ -6,6 +6,7 @@ import dev.lockstep.repagent.Protocol;
 import dev.lockstep.repagent.hub.admission.AgentLink;
 import dev.lockstep.repagent.hub.admission.ReplicationProgress;
 import dev.lockstep.repagent.hub.storage.Journal;
+import dev.lockstep.repagent.hub.storage.PointCatalog;
 import java.io.IOException;
 import java.time.Duration;
 import org.jspecify.annotations.Nullable;
@@ -23,10 +24,11 @@ record NamedPoints(
 
     /// Creates a named recovery point and waits until it is stored.
     StartPoint create(String mark, boolean quiesce) throws IOException, InterruptedException {
-        if (!Protocol.NAME.matcher(mark).matches() || mark.equals(MachineExports.TEST)) {
+        boolean isReserved = mark.equals(MachineExports.TEST) || mark.startsWith(PointCatalog.UNREPLICATED);
+        if (!Protocol.NAME.matcher(mark).matches() || isReserved) {
             throw new IOException(
                     ("invalid recovery point name '%s': use 1 to 64 letters, digits, '.', '_' and '-'. The name "
-                                    + "'test' is reserved")
+                                    + "'test' is reserved, and so is the prefix 'unreplicated-'")
                             .formatted(mark));
         }
         if (journal.points().stream().anyMatch(point -> point.name().equals(mark))) {

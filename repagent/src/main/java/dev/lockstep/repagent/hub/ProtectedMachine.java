@@ -27,9 +27,13 @@ import java.util.Set;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.BiConsumer;
 import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
 
 /// A machine on the hub: its replica, its agent's connection, and the operations of recovery and failback.
 final class ProtectedMachine implements Closeable {
+    private static final Logger LOG = LoggerFactory.getLogger(ProtectedMachine.class);
+
     private final String name;
     private final MachineDisks disks;
     private final ExportClients clients;
@@ -233,6 +237,18 @@ final class ProtectedMachine implements Closeable {
     void maintain(Set<String> used) {
         views.sweep(used, progress.lacksSpace());
         space.maintain(disks.points()::steadyTime, disks.points()::isUndated);
+        // A verification reads the images.
+        if (!isStopping && !verifier.report().running() && changing.tryLock()) {
+            try {
+                agents.forgetExpiredVolumes();
+            } catch (IOException e) {
+                LOG.warn("{}: cannot delete the replica of a removed volume: {}", name, e.getMessage());
+            } catch (InterruptedException _) {
+                Thread.currentThread().interrupt();
+            } finally {
+                unlockAndReport();
+            }
+        }
     }
 
     @Override

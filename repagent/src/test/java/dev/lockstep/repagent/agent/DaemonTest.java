@@ -1,8 +1,10 @@
 package dev.lockstep.repagent.agent;
 
+import static java.nio.file.StandardCopyOption.REPLACE_EXISTING;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -31,6 +33,7 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.time.InstantSource;
 import java.util.Arrays;
+import java.util.List;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
@@ -240,10 +243,43 @@ class DaemonTest {
             }));
             if (hasCrashed) {
                 // A crash after the marks were cleared leaves no record of a stop.
-                Files.delete(directory.resolve("a.raw.repagent.closed"));
+                Files.delete(directory.resolve("a.raw.new.repagent.closed"));
             }
             assertArrayEquals(data, replicate(hub, "second"));
         }
+    }
+
+    @Slow
+    @Test
+    void the_token_follows_the_disk_through_each_switch() throws Exception {
+        byte[] data = new byte[1 << 20];
+        Arrays.fill(data, (byte) 1);
+        Path image = Files.write(directory.resolve("a.raw"), data);
+        try (Hub hub = startHub()) {
+            replicate(hub, "first", client -> {
+                run(client, "blockdev-snapshot-sync", "{'device': 'v1', 'snapshot-file': '%s.top'}");
+                assertTrue(Files.isSameFile(Path.of(image + ".repagent"), Path.of(image + ".top.repagent")));
+                run(client, "block-commit", "{'job-id': 'j', 'device': 'v1'}");
+                completeJob(client);
+                assertFalse(Files.exists(Path.of(image + ".top.repagent")));
+                run(
+                        client,
+                        "drive-mirror",
+                        "{'job-id': 'j', 'device': 'v1', 'target': '%s.new', 'sync': 'full', 'format': 'raw'}");
+                completeJob(client);
+                assertFalse(Files.exists(Path.of(image + ".repagent")));
+            });
+            for (String suffix : List.of("", ".repagent", ".repagent.closed")) {
+                Files.move(Path.of(image + ".new" + suffix), Path.of(image + suffix), REPLACE_EXISTING);
+            }
+            assertArrayEquals(data, replicate(hub, "second"));
+        }
+    }
+
+    private void completeJob(QmpClient client) throws Exception {
+        awaitJob(client, "ready");
+        run(client, "job-complete", "{'id': 'j'}");
+        awaitJob(client, "");
     }
 
     private void awaitJob(QmpClient client, String status) {

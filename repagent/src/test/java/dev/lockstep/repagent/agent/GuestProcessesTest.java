@@ -38,7 +38,7 @@ class GuestProcessesTest {
     }
 
     private GuestProcesses open() {
-        return new GuestProcesses(directory.resolve("log"));
+        return new GuestProcesses(() -> directory.resolve("log"));
     }
 
     @Test

@@ -104,7 +104,7 @@ class SessionTest {
         private long heapBytesAtEnd;
 
         RepeatingHub() {
-            MessageChannel.encode(new Message.HistoryReq("v".repeat(1 << 20)), request);
+            MessageChannel.encode(new Message.HistoryReq("v".repeat(1 << 20), 0), request);
             request.flip();
         }
 

@@ -10,6 +10,7 @@ import dev.lockstep.block.open.Inherited;
 import dev.lockstep.image.Drivers;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.OpenImage;
+import dev.lockstep.repagent.DiskContent;
 import dev.lockstep.repagent.FileState;
 import dev.lockstep.repagent.Message.HistoryRes;
 import dev.lockstep.repagent.Message.Welcome;
@@ -42,7 +43,7 @@ class VolumeHistoryTest {
     /// Reopens a grown disk.
     private HistoryRes reopen(String name) throws IOException {
         Volume volume = open(name, 8 * MIB);
-        HistoryRes reply = volume.history.report();
+        HistoryRes reply = volume.history.report(0);
         volume.closeLog();
         return reply;
     }
@@ -56,7 +57,9 @@ class VolumeHistoryTest {
         volume.history.checkFiles(true, outgoing);
         volume.closeLog();
 
-        assertEquals(new HistoryRes("V1", GENERATION, new Position(3, 4, 20), FileState.CHANGED), reopen("V1"));
+        assertEquals(
+                new HistoryRes("V1", GENERATION, new Position(3, 4, 20), FileState.CHANGED, DiskContent.BLANK),
+                reopen("V1"));
         assertNotEquals(3, reopen("V2").position().history());
     }
 
@@ -101,7 +104,7 @@ class VolumeHistoryTest {
         // The evidence outlasts a run that does not reach the hub.
         run(file, volume -> volume.maintain(outgoing, true));
         run(file, volume -> {
-            assertEquals(expected, volume.history.report().files());
+            assertEquals(expected, volume.history.report(0).files());
             volume.history.join(welcome, outgoing);
             assertEquals((long) comparedMib * MIB, volume.staleBytes());
         });

@@ -73,6 +73,12 @@ record Contents(SortedMap<String, List<Long>> volumes) {
         return !volumes.isEmpty() && differences(whole).findAny().isEmpty();
     }
 
+    /// Whether a volume exists here, and has its size and its readable blocks in common with `other`.
+    boolean agrees(Contents other, String volume) {
+        return volumes.containsKey(volume)
+                && new Contents(new TreeMap<>(Map.of(volume, volumes.get(volume)))).isPartOf(other);
+    }
+
     /// Names the volumes and the readable blocks that `whole` does not have.
     Stream<String> differences(Contents whole) {
         return volumes.keySet().stream().flatMap(name -> {

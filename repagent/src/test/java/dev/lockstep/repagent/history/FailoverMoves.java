@@ -172,9 +172,11 @@ final class FailoverMoves extends Moves {
 
     void failBack(Machine machine) throws IOException {
         history.trace("failback of " + machine.name);
+        SourceHost deposed = machine.source;
         prepareTarget(machine);
         SourceHost target = machine.source;
         Contents before = Contents.of(target.disks);
+        machine.recordState(before);
         target.link.heal();
         target.link.setRate(choose("rate", List.of(32 << 10, 1 << 30)));
         // The guest on the hub keeps working during the copy.
@@ -200,9 +202,23 @@ final class FailoverMoves extends Moves {
         operator.followAdviceUntil(machine, "does not fail back", () -> operator.isProtected(machine));
         Contents.of(target.disks)
                 .requireEqual(before.overwrittenBy(machine.contents()), Invariant.DATA, "the failback's target");
+        if (target == deposed && !machine.mayNeedConsent) {
+            checkOverwrittenDataIsKept(machine, before);
+        }
         machine.recovered.clear();
         machine.recordState();
         operator.protect(machine);
+    }
+
+    /// A recovery point must have what the failback has overwritten, unless space has become short.
+    private void checkOverwrittenDataIsKept(Machine machine, Contents overwritten) throws IOException {
+        for (String point : machine.points.list().reversed()) {
+            Contents found = machine.points.read(point);
+            if (found != null && machine.recovered.keySet().stream().allMatch(it -> found.agrees(overwritten, it))) {
+                return;
+            }
+        }
+        Invariant.DATA.require(machine.points.isShortOfSpace, "the failback has erased the only copy of some writes");
     }
 
     /// Starts the agent of the old host or of a new one, with a disk for each recovered volume. A blank disk has no

@@ -29,6 +29,7 @@ final class HubMoves extends Moves {
                 new Move("full hub drive", true, Consent.FORBIDDEN, this::fillDrive),
                 new Move("damaged replica", true, Consent.FORBIDDEN, this::damageReplica),
                 new Move("restored directory", true, Consent.FORBIDDEN, this::restoreDirectory),
+                new Move("empty mount point", true, Consent.FORBIDDEN, _ -> startWithoutDrive()),
                 new Move("wrong backup", true, Consent.PERMITTED, this::restoreOldFailover),
                 new Move("damaged journal", true, Consent.FORBIDDEN, this::damageJournal),
                 new Move("two hours", true, Consent.FORBIDDEN, _ -> age()),
@@ -131,6 +132,34 @@ final class HubMoves extends Moves {
             each.points.seen.clear();
             each.points.seen.putAll(seen.get(each));
             operator.protect(each);
+        }
+    }
+
+    /// The hub runs on an empty directory once or twice, and then on its own again.
+    private void startWithoutDrive() throws IOException {
+        failBackAll();
+        for (Machine machine : history.machines) {
+            operator.protect(machine);
+        }
+        endHub();
+        DirectoryCopy drive = DirectoryCopy.of(site.directory());
+        for (int left = choose("empty starts", List.of(1, 2)); left > 0; left--) {
+            DirectoryCopy.deleteFiles(site.directory());
+            site.startHub();
+            for (Machine machine : history.machines) {
+                site.awaitState(machine.name, "protected");
+                machine.work();
+                if (chance("the agent restarts")) {
+                    endAgent(machine);
+                    machine.source.start();
+                }
+            }
+            endHub();
+        }
+        drive.restoreTo(site.directory());
+        operator.startHub();
+        for (Machine machine : history.machines) {
+            operator.protect(machine);
         }
     }
 

@@ -91,6 +91,12 @@ final class Machine {
         states.add(Contents.of(isOnHub() ? Map.of() : detached).overwrittenBy(contents()));
     }
 
+    /// Allows what a deposed source host holds as a recovery point.
+    void recordState(Contents deposed) {
+        states.add(deposed);
+        recordState();
+    }
+
     int newestState() {
         return states.size() - 1;
     }

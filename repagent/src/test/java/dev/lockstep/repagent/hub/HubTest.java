@@ -216,7 +216,7 @@ class HubTest {
             assertNull(one.refusal());
         }
         hub.known("vm1").failover().recover(null, false, new FinalSync.Requester() {});
-        hub.known("vm1").failover().startFailback(false, false);
+        hub.known("vm1").failover().startFailback(false, false, false);
         try (FakeAgent one = FakeAgent.connect(agents(), "vm1", both.generation(), false, disk)) {
             await().atMost(TIMEOUT).until(() -> String.valueOf(one.refusal()).contains("volume V1 is missing"));
         }
@@ -325,7 +325,7 @@ class HubTest {
         hub.known("vm1").failover().recover(second(4).toString(), false, new FinalSync.Requester() {});
         RemoteDevice recovered = open("vm1/V0");
         recovered.write(BYTES - 512, ByteBuffer.wrap(filled(7, 512)), WriteFlag.NONE);
-        hub.known("vm1").failover().startFailback(false, false);
+        hub.known("vm1").failover().startFailback(false, false, false);
         byte[] expected = filled(1, BYTES);
         Arrays.fill(expected, BYTES - 512, BYTES, (byte) 7);
         try (FakeAgent returning = FakeAgent.connect(agents(), "vm1", agent.generation(), false, disk, new byte[512])) {

@@ -44,6 +44,7 @@ record Admission(
         UNREPORTED_FILES(Verdict.KEEP_POINT),
         CHANGED_FILES(Verdict.KEEP_POINT),
         NEW_MACHINE(Verdict.COMPARE),
+        FORGOTTEN_VOLUME(Verdict.COMPARE),
         OTHER_GENERATION(Verdict.COMPARE),
         RESTORED_HUB(Verdict.COMPARE),
         DEPOSED_SOURCE(Verdict.FAIL_BACK),
@@ -132,13 +133,13 @@ record Admission(
         };
     }
 
-    /// No journal can undo a failback, so the disk must have nothing that the hub has not known at the failover.
+    /// Only the source of the failover, and a target that has been admitted before, need no consent.
     private Rule decideFailback(Disk disk) {
         if (isHeld) {
             return Rule.STORED_HOLD;
         }
         if (disk.isReturning()) {
-            return Rule.FAILBACK_TARGET;
+            return disk.files == FileState.OTHER_DATA ? Rule.OTHER_DATA : Rule.FAILBACK_TARGET;
         }
         if (!disk.generation.equals(generation) && !wasLastSource(disk)) {
             return disk.isNew() || disk.hasKnownToken() ? Rule.UNKNOWN_GENERATION : Rule.SOURCE_AGAIN;
@@ -147,6 +148,12 @@ record Admission(
             return Rule.LOST_WRITES;
         }
         return disk.files == FileState.OTHER_DATA ? Rule.OTHER_DATA : Rule.DEPOSED_SOURCE;
+    }
+
+    /// Whether a disk is known to be the machine's, however old it is.
+    boolean isOwn(Disk disk) {
+        boolean isRelated = haveTokens(disk) ? disk.found.history() == history : hasRelatedGeneration(disk);
+        return isRelated && disk.files != FileState.OTHER_DATA;
     }
 
     private boolean haveTokens(Disk disk) {

@@ -14,7 +14,6 @@ import dev.lockstep.repagent.MessageChannel;
 import dev.lockstep.repagent.Position;
 import dev.lockstep.repagent.Protocol;
 import dev.lockstep.repagent.RefusedException;
-import dev.lockstep.repagent.hub.admission.Admission.Disk;
 import dev.lockstep.repagent.hub.admission.Admission.Rule;
 import dev.lockstep.repagent.hub.admission.Admission.Verdict;
 import dev.lockstep.repagent.hub.admission.ReplicationProgress.Disconnect;
@@ -26,14 +25,12 @@ import dev.lockstep.repagent.hub.storage.ReplicaImage;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.ArrayList;
-import java.util.Collections;
 import java.util.List;
-import java.util.Map;
 import java.util.Set;
-import java.util.TreeMap;
 import java.util.UUID;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.Lock;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -56,9 +53,13 @@ public final class AgentConnections {
         /// Returns when the failback has ended.
         ///
         /// @param reported the agent's volumes
-        void runFailback(MessageChannel channel, List<Message.Volume> reported)
+        /// @param unsaved the names of those that may have the only copy of some writes
+        void runFailback(MessageChannel channel, List<Message.Volume> reported, Set<String> unsaved)
                 throws IOException, InterruptedException;
     }
+
+    /// The reply to an agent that is admitted, and the [unsaved][Assessment#unsaved] volumes of its failback.
+    private record Admitted(Message.Welcome welcome, Set<String> unsaved) {}
 
     private final String name;
     private final MachineDisks disks;
@@ -119,11 +120,13 @@ public final class AgentConnections {
     }
 
     /// Records the operator's consent for an ID from [#advice].
-    public void accept(String id) throws IOException {
+    ///
+    /// @param force whether to give up what the agent's admission overwrites
+    public void accept(String id, boolean force) throws IOException {
         if (id.equals(disks.kept().holdId(name))) {
             disks.kept().releaseHold();
         } else {
-            waiting.accept(id);
+            waiting.accept(id, force);
         }
     }
 
@@ -143,7 +146,8 @@ public final class AgentConnections {
     public @Nullable String serve(Message.Hello hello, MessageChannel channel)
             throws IOException, InterruptedException {
         List<HistoryRes> evidence = hello.agent() == 0 ? List.of() : requestEvidence(channel);
-        Message.Welcome welcome = welcome(hello, evidence);
+        Admitted admitted = welcome(hello, evidence);
+        Message.Welcome welcome = admitted.welcome();
         for (HistoryRes disk : evidence) {
             // The agent compares the other disks in full. A disk without a token has no position to start from.
             boolean resumes =
@@ -169,7 +173,7 @@ public final class AgentConnections {
                 changing.unlock();
             }
             handshake(channel, volumes, numbers);
-            failback.runFailback(channel, volumes);
+            failback.runFailback(channel, volumes, admitted.unsaved());
             return null;
         }
         // A bitmap that has failed reports no generation. One that fails during the handshake ends the connection.
@@ -204,7 +208,7 @@ public final class AgentConnections {
     private List<HistoryRes> requestEvidence(MessageChannel channel) throws IOException {
         List<HistoryRes> evidence = new ArrayList<>();
         for (MachineRecord.Volume volume : disks.record().volumes()) {
-            channel.write(new Message.HistoryReq(volume.name()));
+            channel.write(new Message.HistoryReq(volume.name(), source.latest().history()));
             channel.flush();
             if (!(channel.read() instanceof HistoryRes disk)) {
                 throw new IOException("protocol error: the agent did not report its history");
@@ -248,7 +252,9 @@ public final class AgentConnections {
                     volume,
                     e.toString());
         }
-        channel.write(suspect(number, 0, all.get(number).bytes()));
+        if (all.get(number).bytes() > 0) {
+            channel.write(suspect(number, 0, all.get(number).bytes()));
+        }
     }
 
     private static Message suspect(int volume, long offset, long length) {
@@ -257,14 +263,13 @@ public final class AgentConnections {
     }
 
     /// Accepts or rejects an agent. An earlier connection is drained first, so that the reply covers its writes.
-    private Message.Welcome welcome(Message.Hello hello, List<HistoryRes> evidence)
-            throws IOException, InterruptedException {
+    private Admitted welcome(Message.Hello hello, List<HistoryRes> evidence) throws IOException, InterruptedException {
         if (!changing.tryLock(LOCK_TIMEOUT.toSeconds(), TimeUnit.SECONDS)) {
             throw new IOException("an operation on %s is in progress on the hub. The agent will retry".formatted(name));
         }
         try {
-            boolean isAccepted = waiting.isAccepted(waiting.idOf(hello));
-            Verdict verdict = admit(hello, evidence, isAccepted);
+            Assessment assessment = assess(hello, evidence);
+            Verdict verdict = admit(hello, evidence, assessment);
             endLink();
             Recovered recovery = disks.record().recovered();
             Journal journal = disks.replica().journal();
@@ -278,38 +283,46 @@ public final class AgentConnections {
                 if (disks.kept().hasHoldSince(recovery.segment())) {
                     disks.kept().releaseHold();
                 }
+                // From WELCOME on, the agent reports these volumes like any other target of a failback.
+                disks.storeUnsaved(Stream.concat(disks.record().unsaved().stream(), assessment.unsaved().stream())
+                        .distinct()
+                        .toList());
                 // A disk that no hub has ever accepted has no old guest.
                 if (hello.agent() != lastAgent
                         && evidence.stream().anyMatch(it -> !it.generation().equals(WriteIntentFile.NOTHING))) {
                     guestsReconnected = Deadline.after(GUEST_RECONNECT_TIME);
                 }
             } else {
-                prepareResync(hello, verdict, isAccepted);
+                prepareResync(hello, verdict, waiting.isForced(waiting.idOf(hello)));
             }
             Position latest = source.latest();
             long history = latest.history() == 0 ? generation().getMostSignificantBits() : latest.history();
             lastAgent = hello.agent();
             lastToken = source.nextToken(
                     evidence.stream().mapToLong(each -> each.position().token()).reduce(lastToken, Math::max));
-            return new Message.Welcome(
+            var welcome = new Message.Welcome(
                     Protocol.VERSION,
                     generation(),
                     disks.replica().journal().confirmed(),
                     verdict == Verdict.FAIL_BACK,
                     history,
                     hello.agent() == 0 ? 0 : lastToken);
+            return new Admitted(welcome, assessment.unsaved());
         } catch (BlockException e) {
             progress.admissionFailed(e);
+            if (disks.record().recovered() != null) {
+                progress.setFailbackProblem(e.getMessage());
+            }
             throw e;
         } finally {
             unlockAndReport.run();
         }
     }
 
-    /// Stores what a verdict needs before the replica changes. The operator's consent gives up the last point.
-    private void prepareResync(Message.Hello hello, Verdict verdict, boolean isAccepted) throws IOException {
+    /// Stores what a verdict needs before the replica changes. A forced consent gives up the last point.
+    private void prepareResync(Message.Hello hello, Verdict verdict, boolean isForced) throws IOException {
         MachineRecord next = disks.record();
-        if (verdict != Verdict.RESUME && !isAccepted) {
+        if (verdict != Verdict.RESUME && !isForced) {
             next = next.withKept(disks.kept().withNewest());
         }
         if (verdict == Verdict.COMPARE
@@ -336,8 +349,7 @@ public final class AgentConnections {
         return recovery == null ? disks.record().generation() : recovery.before();
     }
 
-    /// Returns the [Admission] rule for each of an agent's disks, by a description of the disk.
-    private Map<String, Rule> decide(Message.Hello hello, List<HistoryRes> evidence) {
+    private Assessment assess(Message.Hello hello, List<HistoryRes> evidence) {
         Recovered recovery = disks.record().recovered();
         Admission admission = new Admission(
                 generation(),
@@ -347,32 +359,21 @@ public final class AgentConnections {
                 !disks.record().volumes().isEmpty(),
                 recovery != null,
                 recovery != null && disks.kept().hasHoldSince(recovery.segment()));
-        // An agent that has used a sequence number has had its disks open since an earlier admission.
-        FileState unreported = hello.sequence() == 0 ? FileState.UNREPORTED : FileState.UNTOUCHED;
-        Map<String, Rule> rules = new TreeMap<>();
-        for (HistoryRes each : evidence) {
-            FileState files = each.files() == FileState.UNREPORTED ? unreported : each.files();
-            Disk disk = new Disk(source.of(each.volume()), each.position(), each.generation(), files);
-            rules.put("its disk " + each.volume(), admission.decide(disk));
-        }
-        if (evidence.isEmpty()) {
-            Rule rule = admission.decide(new Disk(Position.NONE, Position.NONE, hello.generation(), unreported));
-            // No acknowledgement is reported, so a restored hub and a second source cannot be ruled out.
-            boolean mayDiffer =
-                    source.latest().token() != 0 || (lastToken == 0 && hello.sequence() > admission.confirmed());
-            rules.put("its data", mayDiffer ? Collections.max(List.of(rule, Rule.RESTORED_HUB)) : rule);
-        }
-        return rules;
+        // No acknowledgement is reported, so a restored hub and a second source cannot be ruled out.
+        boolean mayDiffer =
+                source.latest().token() != 0 || (lastToken == 0 && hello.sequence() > admission.confirmed());
+        return Assessment.of(admission, hello, evidence, source, disks, mayDiffer);
     }
 
     /// Applies the [Admission] rules and the operator's consent.
     ///
     /// @return any verdict but [Verdict#WAIT]
     /// @throws IOException with the reason why the agent must wait
-    private Verdict admit(Message.Hello hello, List<HistoryRes> evidence, boolean isAccepted) throws IOException {
+    private Verdict admit(Message.Hello hello, List<HistoryRes> evidence, Assessment assessment) throws IOException {
         Recovered recovery = disks.record().recovered();
-        Map<String, Rule> rules = decide(hello, evidence);
-        Rule rule = Collections.max(rules.values());
+        Rule rule = assessment.rule();
+        String id = waiting.idOf(hello);
+        boolean isAccepted = assessment.foreign().isEmpty() ? waiting.isAccepted(id) : waiting.isForced(id);
         AgentLink current = link;
         // An agent with an older token waits for consent, because the connected one may be its clone.
         boolean isSecond = rule != Rule.OLDER_TOKEN && (rule.verdict == Verdict.WAIT || hello.agent() != lastAgent);
@@ -392,9 +393,8 @@ public final class AgentConnections {
         if (recovery != null && !recovery.returning() && isDeposed) {
             checkNotRecovered();
         }
-        String id = waiting.idOf(hello);
         if (rule.verdict == Verdict.WAIT && !isAccepted) {
-            String advice = waiting.add(name, id, rules);
+            String advice = waiting.add(name, id, assessment);
             throw isDeposed || hasMissedFailback
                     ? new RefusedException(name + Protocol.RECOVERED + ", and " + advice, Message.Refused.RECOVERED)
                     : new IOException(advice);
@@ -466,6 +466,20 @@ public final class AgentConnections {
         for (int index = 0; index < volumes.size(); index++) {
             channel.write(new Message.StartProtect(
                     numbers.get(index), volumes.get(index).name()));
+        }
+    }
+
+    /// Deletes the replicas of the removed volumes that no recovery point has any more. The caller holds the lock.
+    public void forgetExpiredVolumes() throws IOException, InterruptedException {
+        for (int volume : disks.expiredVolumes(source::wasAbsent)) {
+            // The connection uses the image, and a handshake in progress may rely on its data.
+            endLink();
+            lastToken = lastToken == 0 ? 0 : lastToken + 1;
+            disks.forget(volume);
+            LOG.info(
+                    "{}: deleted the replica of the removed volume {}",
+                    name,
+                    disks.record().volumes().get(volume).name());
         }
     }
 

@@ -14,11 +14,14 @@ import java.util.stream.Collectors;
 final class WaitingAgents {
     private static final int AGENTS_MAX = 8;
 
-    private record Waiting(String advice, boolean isFailback, long seenNanos) {}
+    private record Waiting(String advice, boolean isFailback, boolean needsForce, long seenNanos) {}
 
     private final Map<String, Waiting> waiting = new ConcurrentSkipListMap<>();
     private final BooleanSupplier isRecovered;
     private volatile String accepted = "";
+
+    /// The ID whose consent was given with `--force`, or an empty string.
+    private volatile String forced = "";
 
     WaitingAgents(BooleanSupplier isRecovered) {
         this.isRecovered = isRecovered;
@@ -31,22 +34,26 @@ final class WaitingAgents {
     }
 
     /// Records that an agent was rejected, and returns the operator's choices.
-    ///
-    /// @param rules by the description of their disk
-    String add(String machine, String id, Map<String, Admission.Rule> rules) {
-        String doubt = rules.entrySet().stream()
+    String add(String machine, String id, Assessment assessment) {
+        String doubt = assessment.rules().entrySet().stream()
                 .filter(each -> each.getValue().verdict == Admission.Verdict.WAIT)
                 .map(each -> "%s %s (rule %s)".formatted(each.getKey(), each.getValue().reason, each.getValue()))
                 .collect(Collectors.joining(", and "));
         boolean isFailback = isRecovered.getAsBoolean();
         String choices = isFailback
                 ? "To keep the agent's disks, start it with another --name. To overwrite them with the hub's data"
-                : "If it is a clone, start it with another --name. If the source's data is lost, run on the hub: lockstep hub failover %s. To overwrite the replica with the agent's disks instead, which can displace older recovery points"
+                : "If it is a clone, start it with another --name. If the source's data is lost, run on the hub: lockstep hub failover %s. To overwrite the replica with the agent's disks instead"
                         .formatted(machine);
-        String advice = "agent %s is rejected because %s. %s, run on the hub: lockstep hub accept %s %s."
-                .formatted(id, doubt, choices, machine, id);
+        boolean needsForce = !assessment.foreign().isEmpty();
+        if (needsForce) {
+            choices =
+                    "The data on %s is not known to be this machine's. Give the agent a blank disk instead, or start it with another --name. To erase that data"
+                            .formatted(String.join(" and ", assessment.foreign()));
+        }
+        String advice = "agent %s is rejected because %s. %s, run on the hub: lockstep hub accept %s %s%s."
+                .formatted(id, doubt, choices, machine, id, needsForce ? " --force" : "");
         if (current().size() < AGENTS_MAX || waiting.containsKey(id)) {
-            waiting.put(id, new Waiting(advice, isFailback, Time.nanos()));
+            waiting.put(id, new Waiting(advice, isFailback, needsForce, Time.nanos()));
         }
         return advice;
     }
@@ -68,13 +75,22 @@ final class WaitingAgents {
     }
 
     /// Records the operator's consent, which takes effect at the agent's next attempt.
-    void accept(String id) throws IOException {
+    void accept(String id, boolean force) throws IOException {
+        Waiting agent = current().get(id);
+        if (agent != null && agent.needsForce() && !force) {
+            throw new IOException("cannot accept a disk with data for a failback: " + agent.advice());
+        }
         if (current().remove(id) == null && !isAccepted(id)) {
             throw new IOException(
                     "cannot accept agent '%s': it is not waiting. Start the agent, and take its current ID from the hub's status"
                             .formatted(id));
         }
+        forced = force ? id : "";
         accepted = id;
+    }
+
+    boolean isForced(String id) {
+        return isAccepted(id) && forced.equals(id);
     }
 
     boolean isAccepted(String id) {

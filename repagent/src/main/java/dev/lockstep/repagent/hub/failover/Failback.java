@@ -10,6 +10,7 @@ import dev.lockstep.block.copy.ExtentCursor;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.nbd.Deadline;
+import dev.lockstep.repagent.ClusterHasher;
 import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.MessageChannel;
 import dev.lockstep.repagent.Protocol;
@@ -24,6 +25,7 @@ import java.util.HashMap;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Queue;
+import java.util.Set;
 import java.util.SortedMap;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.atomic.AtomicLong;
@@ -47,6 +49,26 @@ final class Failback {
 
     /// A request to compare `count` clusters.
     private record Comparison(int request, long first, int count) {}
+
+    /// An action on the clusters from `first` to before `after`.
+    private interface ClusterAction {
+        void run(long first, long after) throws IOException;
+    }
+
+    /// The hub's side of a comparison with a disk of the source host.
+    ///
+    /// @param beforeHashing runs before some clusters are read
+    private record Side(
+            int volume,
+            long size,
+            ClusterHasher.Source data,
+            ExtentCursor.Source extents,
+            ClusterAction beforeHashing) {
+        static Side of(int volume, DirtyTrackingDisk disk, ClusterAction beforeHashing) {
+            Gate gate = new Gate(disk);
+            return new Side(volume, disk.size(), gate::read, gate::extents, beforeHashing);
+        }
+    }
 
     private final MessageChannel channel;
     private final SortedMap<Integer, DirtyTrackingDisk> disks;
@@ -112,18 +134,10 @@ final class Failback {
         for (long at = damaged.nextSet(0); at * BLOCK_BYTES < size; ) {
             long offset = at * BLOCK_BYTES & -CLUSTER_BYTES;
             int length = (int) Math.min(CLUSTER_BYTES, size - offset);
-            send(new Message.RemoteIoReq(
-                    ++lastRequest, length / SECTOR_BYTES, volume, offset / SECTOR_BYTES, true, Message.NOTHING));
-            Message reply;
-            do {
-                try (Deadline _ = new Deadline(Protocol.SILENCE_MAX, this::disconnect)) {
-                    reply = channel.read();
-                }
-            } while (reply instanceof Message.Point);
-            if (!(reply instanceof Message.RemoteIoRes read)) {
-                throw unexpectedMessage();
-            } else if (read.data().remaining() == length) {
-                image.repair(new VolumeChange(volume, offset, length, read.data()));
+            requestRead(volume, offset, length);
+            ByteBuffer data = awaitRead().data();
+            if (data.remaining() == length) {
+                image.repair(new VolumeChange(volume, offset, length, data));
             }
             at = damaged.nextSet(Math.ceilDiv(offset + length, BLOCK_BYTES));
         }
@@ -131,23 +145,60 @@ final class Failback {
         image.syncChecksums();
     }
 
-    /// Compares all disks and sends the clusters that differ.
-    void compare() throws IOException {
-        for (var entry : disks.entrySet()) {
-            compare(entry.getKey(), entry.getValue());
+    /// Requests data of the source host. No write and no comparison may be unanswered.
+    void requestRead(int volume, long offset, int length) throws IOException {
+        send(new Message.RemoteIoReq(
+                ++lastRequest, length / SECTOR_BYTES, volume, offset / SECTOR_BYTES, true, Message.NOTHING));
+    }
+
+    /// Returns the reply to the oldest [#requestRead].
+    Message.RemoteIoRes awaitRead() throws IOException {
+        while (true) {
+            try (Deadline _ = new Deadline(Protocol.SILENCE_MAX, this::disconnect)) {
+                Message reply = channel.read();
+                if (reply instanceof Message.RemoteIoRes read) {
+                    return read;
+                } else if (!(reply instanceof Message.Point)) {
+                    throw unexpectedMessage();
+                }
+            }
         }
     }
 
-    private void compare(int volume, DirtyTrackingDisk disk) throws IOException {
-        long clusters = disk.written().size();
+    /// Returns the clusters in which a disk of the source host differs from its replica.
+    ClusterBitmap compareReplica(int volume, ReplicaImage image) throws IOException {
+        DirtyTrackingDisk disk = disks.get(volume);
+        uncomparedBytes.addAndGet(image.size() - (disk == null ? 0 : disk.size()));
+        ClusterBitmap differing = new ClusterBitmap(Math.ceilDiv(image.size(), CLUSTER_BYTES));
+        compare(new Side(volume, image.size(), image::readToCompare, image::extents, (_, _) -> {}), differing::set);
+        return differing;
+    }
+
+    /// Compares the disks and sends the clusters that differ.
+    ///
+    /// @param known the volumes whose differences are marked as written already
+    void compare(Set<Integer> known) throws IOException {
+        for (var entry : disks.entrySet()) {
+            int volume = entry.getKey();
+            DirtyTrackingDisk disk = entry.getValue();
+            if (!known.contains(volume)) {
+                compare(
+                        Side.of(volume, disk, disk.written()::clear),
+                        (first, after) -> disk.copy(first, after, writerOf(volume)));
+            }
+        }
+    }
+
+    private void compare(Side disk, ClusterAction onDifference) throws IOException {
+        long clusters = Math.ceilDiv(disk.size(), CLUSTER_BYTES);
         long laterBytes = uncomparedBytes.get() - disk.size();
         long next = 0;
         while (next < clusters || !comparisons.isEmpty()) {
             // The window grows by one request for each reply, so that the first data is sent early.
             for (int i = 0; i < 2 && next < clusters && comparisons.size() < COMPARISONS_MAX; i++) {
                 int count = (int) Math.min(COMPARED, clusters - next);
-                long _ = disk.written().clear(next, next + count);
-                requestComparison(volume, disk, next, count);
+                disk.beforeHashing.run(next, next + count);
+                requestComparison(disk, next, count);
                 next += count;
             }
             Comparison done = comparisons.element();
@@ -158,7 +209,7 @@ final class Failback {
                     index++;
                 }
                 if (index > from) {
-                    disk.copy(done.first + from, done.first + index, writerOf(volume));
+                    onDifference.run(done.first + from, done.first + index);
                 }
             }
             long end = Math.min(disk.size(), (done.first + done.count) * CLUSTER_BYTES);
@@ -168,21 +219,20 @@ final class Failback {
                             SourceReport.of(differs, done.count).zeroBytes());
             if (next * CLUSTER_BYTES < zeroesEnd) {
                 // Skip what is a hole on both hosts.
-                next += new ExtentCursor(new Gate(disk)::extents, zeroesEnd).zeroBytes(next * CLUSTER_BYTES)
-                        / CLUSTER_BYTES;
+                next += new ExtentCursor(disk.extents, zeroesEnd).zeroBytes(next * CLUSTER_BYTES) / CLUSTER_BYTES;
             }
             uncomparedBytes.set(laterBytes + disk.size() - end);
         }
         uncomparedBytes.set(laterBytes);
     }
 
-    private void requestComparison(int volume, DirtyTrackingDisk disk, long first, int count) throws IOException {
-        Gate gate = new Gate(disk);
+    private void requestComparison(Side disk, long first, int count) throws IOException {
         long offset = first * CLUSTER_BYTES;
         long length = Math.min((long) count * CLUSTER_BYTES, disk.size() - offset);
-        ByteBuffer hashes = ClusterHashes.of(gate::read, gate::extents, offset, length);
+        ByteBuffer hashes = ClusterHashes.of(disk.data, disk.extents, offset, length);
         comparisons.add(new Comparison(++lastRequest, first, count));
-        send(new Message.HashReq(lastRequest, volume, offset / SECTOR_BYTES, ClusterHashes.CLUSTER_SECTORS, hashes));
+        send(new Message.HashReq(
+                lastRequest, disk.volume, offset / SECTOR_BYTES, ClusterHashes.CLUSTER_SECTORS, hashes));
     }
 
     /// Returns the data of the reply to the oldest comparison.
@@ -204,7 +254,7 @@ final class Failback {
         if (volume.getValue().size() == 0) {
             return SourceReport.of(Message.NOTHING, 0);
         }
-        requestComparison(volume.getKey(), volume.getValue(), 0, 1);
+        requestComparison(Side.of(volume.getKey(), volume.getValue(), (_, _) -> {}), 0, 1);
         return SourceReport.of(awaitComparison(), 1);
     }
 
@@ -303,7 +353,7 @@ final class Failback {
         Closer.closeQuietly(channel);
     }
 
-    private static IOException unexpectedMessage() {
+    static IOException unexpectedMessage() {
         return new IOException("protocol error: unexpected message from the agent during a failback");
     }
 }

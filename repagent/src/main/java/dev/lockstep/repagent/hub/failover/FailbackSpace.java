@@ -7,6 +7,8 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.text.Sizes;
 import dev.lockstep.repagent.Protocol;
 import dev.lockstep.repagent.SourceReport;
+import dev.lockstep.repagent.hub.storage.MachineDisks;
+import dev.lockstep.repagent.hub.storage.RetentionPolicy;
 import java.io.IOException;
 import java.util.HashMap;
 import java.util.Map;
@@ -34,7 +36,7 @@ final class FailbackSpace {
                     "the source host",
                     growth.merge(source.fileSystem(), more, Long::sum),
                     source.freeBytes(),
-                    "skips this check");
+                    "--force, which skips this check");
         }
     }
 
@@ -52,9 +54,21 @@ final class FailbackSpace {
             }
         }
         if (!isForced) {
-            check("the hub", needed, freeBytes, "deletes the hub's copy of the guest's writes");
+            check("the hub", needed, freeBytes, "--force, which deletes the hub's copy of the guest's writes");
         }
         return needed <= freeBytes;
+    }
+
+    /// Checks the hub's space for the [UnreplicatedWrites].
+    static void checkUnreplicated(long neededBytes, long freeBytes) throws IOException {
+        check("the hub", neededBytes, freeBytes, UnreplicatedWrites.DISCARD_OPTION);
+    }
+
+    /// Returns the free space of the hub. The reserve is left to the running guest and the other machines.
+    static long freeBytes(MachineDisks disks) {
+        var drive = new RetentionPolicy.Drive(
+                disks.directory().usableBytes(), disks.directory().totalBytes());
+        return Math.max(0, drive.freeBytes() - drive.reserve());
     }
 
     /// Returns how much of a range of clusters is not known to be zeroes.
@@ -71,11 +85,11 @@ final class FailbackSpace {
         return bytes;
     }
 
-    private static void check(String host, long neededBytes, long freeBytes, String effect) throws IOException {
+    private static void check(String host, long neededBytes, long freeBytes, String option) throws IOException {
         if (neededBytes > freeBytes) {
             throw new IOException(("the failback needs %s of space on %s, but only %s are free. Free some space, or "
-                            + "request the failback with --force, which %s")
-                    .formatted(Sizes.human(neededBytes), host, Sizes.human(freeBytes), effect));
+                            + "request the failback with %s")
+                    .formatted(Sizes.human(neededBytes), host, Sizes.human(freeBytes), option));
         }
     }
 }

@@ -5,6 +5,7 @@ import dev.lockstep.block.Closer;
 import dev.lockstep.block.journal.Damage;
 import dev.lockstep.block.journal.Segment;
 import dev.lockstep.colo.runtime.Deadline;
+import dev.lockstep.colo.runtime.Task;
 import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.repagent.Message;
@@ -19,12 +20,12 @@ import dev.lockstep.repagent.hub.storage.MachineDisks;
 import dev.lockstep.repagent.hub.storage.MachineRecord.Recovered;
 import dev.lockstep.repagent.hub.storage.MachineRecord.Volume;
 import dev.lockstep.repagent.hub.storage.PointCatalog;
-import dev.lockstep.repagent.hub.storage.RetentionPolicy;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
+import java.util.Set;
 import java.util.SortedMap;
 import java.util.UUID;
 import java.util.concurrent.Semaphore;
@@ -65,6 +66,8 @@ public final class Failover implements AgentConnections.FailbackRunner {
     private volatile @Nullable WritableClone recovered;
     private volatile @Nullable Failback failback;
     private volatile boolean isFailbackForced;
+    private volatile boolean discardsUnreplicated;
+    private volatile UnreplicatedWrites unreplicated;
 
     /// Whether the last attempt of a failback has ended with an error of the hub's drive.
     private volatile boolean hasDriveFailed;
@@ -94,6 +97,7 @@ public final class Failover implements AgentConnections.FailbackRunner {
         this.changing = changing;
         this.unlockAndReport = unlockAndReport;
         this.agents = agents;
+        this.unreplicated = new UnreplicatedWrites(disks);
     }
 
     /// Opens the recovered disks, if the machine runs on the hub.
@@ -232,6 +236,8 @@ public final class Failover implements AgentConnections.FailbackRunner {
         hasLostBlocks = false;
         hasDriveFailed = false;
         isFailbackForced = false;
+        discardsUnreplicated = false;
+        unreplicated = new UnreplicatedWrites(disks);
         try (Closer steps = new Closer()) {
             steps.add(() -> WritableClone.deleteUnused(disks));
             steps.add(clone);
@@ -248,7 +254,8 @@ public final class Failover implements AgentConnections.FailbackRunner {
     ///
     /// @param force whether to skip the checks, and an update of the replica that the hub cannot store
     /// @param zeroesDamaged whether to replace the blocks that are known to be unreadable with zeroes
-    public void startFailback(boolean force, boolean zeroesDamaged) throws IOException {
+    /// @param discards whether to overwrite the [UnreplicatedWrites] without keeping them
+    public void startFailback(boolean force, boolean zeroesDamaged, boolean discards) throws IOException {
         changing.lock();
         try {
             Recovered recovery = disks.record().recovered();
@@ -267,12 +274,14 @@ public final class Failover implements AgentConnections.FailbackRunner {
                     disk.recheck(true);
                 }
             }
-            // The status advises zeroing without --force, also for a failback that was forced.
-            boolean isForced = force || (zeroesDamaged && isFailbackForced);
+            // The status advises one option at a time, so only a request without any withdraws the earlier ones.
+            boolean hasOption = force || zeroesDamaged || discards;
+            boolean isForced = force || (hasOption && isFailbackForced);
             boolean _ = isForced || checkHubSpace(clone, false);
             disks.store(disks.record()
                     .with(new Recovered(recovery.segment(), recovery.before(), true, recovery.attempt())));
             isFailbackForced = isForced;
+            discardsUnreplicated = discards || (hasOption && discardsUnreplicated);
         } finally {
             unlockAndReport.run();
         }
@@ -280,11 +289,7 @@ public final class Failover implements AgentConnections.FailbackRunner {
 
     /// Returns whether the hub has space to update the replica. Unless the failback is forced, a lack is an error.
     private boolean checkHubSpace(WritableClone clone, boolean isForced) throws IOException {
-        // The reserve is left to the running guest and the other machines.
-        var drive = new RetentionPolicy.Drive(
-                disks.directory().usableBytes(), disks.directory().totalBytes());
-        return FailbackSpace.checkHub(
-                clone.markUncommitted(journal()), Math.max(0, drive.freeBytes() - drive.reserve()), isForced);
+        return FailbackSpace.checkHub(clone.markUncommitted(journal()), FailbackSpace.freeBytes(disks), isForced);
     }
 
     /// Interrupts a running failback, and waits for it. The caller holds the lock.
@@ -316,7 +321,7 @@ public final class Failover implements AgentConnections.FailbackRunner {
 
     /// Runs a failback, replacing one on an earlier connection.
     @Override
-    public void runFailback(MessageChannel channel, List<Message.Volume> reported)
+    public void runFailback(MessageChannel channel, List<Message.Volume> reported, Set<String> unsaved)
             throws IOException, InterruptedException {
         WritableClone clone;
         Failback copy;
@@ -335,7 +340,7 @@ public final class Failover implements AgentConnections.FailbackRunner {
             unlockAndReport.run();
         }
         try {
-            serve(copy, clone, reported, isFailbackForced);
+            serve(copy, clone, reported, unsaved, isFailbackForced);
         } catch (IOException e) {
             hasDriveFailed = e instanceof BlockException;
             progress.setFailbackProblem(e.getMessage());
@@ -346,21 +351,32 @@ public final class Failover implements AgentConnections.FailbackRunner {
         }
     }
 
-    private void serve(Failback copy, WritableClone clone, List<Message.Volume> reported, boolean isForced)
+    private void serve(
+            Failback copy, WritableClone clone, List<Message.Volume> reported, Set<String> unsaved, boolean isForced)
             throws IOException, InterruptedException {
         copy.startHeartbeats();
         repair(copy, copy.disks());
-        boolean updatesReplica = !(isForced && hasDriveFailed) && checkHubSpace(clone, isForced);
         if (!isForced) {
             copy.checkSpace();
         }
-        progress.setFailbackProblem(null);
         // A full disk ends this attempt, and the next one checks the space again.
         progress.setAborting(true);
+        List<Message.Volume> toSave = reported.stream()
+                .filter(volume -> unsaved.contains(volume.name()) && !discardsUnreplicated)
+                .toList();
+        if (!toSave.isEmpty()) {
+            // The recovery point must have all of a disk that has grown.
+            change(copy, () -> disks.take(toSave));
+            var _ = clone.markUncommitted(journal());
+        }
+        Set<Integer> saved = unreplicated.save(copy, toSave, () -> progress.setFailbackProblem(null));
+        change(copy, () -> disks.storeUnsaved(List.of()));
+        boolean updatesReplica = !(isForced && hasDriveFailed) && checkHubSpace(clone, isForced);
+        progress.setFailbackProblem(null);
         ReplicaUpdate update = new ReplicaUpdate(disks.replica(), updatesReplica ? copy.disks() : Map.of());
         try {
             update.start();
-            copy.compare();
+            copy.compare(saved);
             for (Deadline idle = Deadline.after(IDLE_TIME); ; Time.sleep(POLL_INTERVAL)) {
                 if (copy.sendDirty() || hasClients(clone) || copy.isSourceInUse()) {
                     idle = Deadline.after(IDLE_TIME);
@@ -384,6 +400,22 @@ public final class Failover implements AgentConnections.FailbackRunner {
             }
         } finally {
             update.stop();
+        }
+    }
+
+    /// Changes the record during a failback.
+    private void change(Failback copy, Task.Action change) throws IOException, InterruptedException {
+        // The lock is only tried, because its holder may be waiting for this failback to end.
+        while (!changing.tryLock()) {
+            if (failback != copy) {
+                throw new IOException("the failback was interrupted");
+            }
+            Time.sleep(POLL_INTERVAL);
+        }
+        try {
+            change.run();
+        } finally {
+            changing.unlock();
         }
     }
 
@@ -431,7 +463,7 @@ public final class Failover implements AgentConnections.FailbackRunner {
             boolean _ = copy.sendDirty();
             if (update != null) {
                 update.run();
-                disks.points().add(volumes);
+                disks.points().add("", volumes);
             }
             UUID generation = UUID.randomUUID();
             disks.store(disks.record().with(generation).with((Recovered) null));

@@ -1,6 +1,7 @@
 package dev.lockstep.repagent.hub.storage;
 
 import dev.lockstep.block.journal.Segment;
+import dev.lockstep.block.journal.StartPoint;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.nio.file.Files;
@@ -9,12 +10,15 @@ import java.util.HashSet;
 import java.util.List;
 import java.util.Objects;
 import java.util.Set;
+import java.util.stream.Collectors;
+import java.util.stream.Stream;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// The last recovery point before each comparison of a whole disk, which may have other data now. Such a point stays
-/// until it expires, whatever `--space` is. The [MachineRecord] lists them. So does `hold.json`, in which 0.2.0-beta7
-/// has stored the points before disks that it had admitted without proof. Thread-safe.
+/// The points that stay until they expire, whatever `--space` is. The [MachineRecord] lists the last one before each
+/// comparison of a whole disk, which may have other data now. So does `hold.json`, in which 0.2.0-beta7 has stored the
+/// points before disks that it had admitted without proof. The data that a failback has overwritten is kept because of
+/// its point's name. Thread-safe.
 ///
 /// @hidden
 public final class KeptPoints {
@@ -39,7 +43,14 @@ public final class KeptPoints {
     }
 
     public boolean isKept(Segment segment) {
-        return isHeld(segment) || disks.record().kept().contains(segment.span().first());
+        return isHeld(segment)
+                || isUnreplicated(segment)
+                || disks.record().kept().contains(segment.span().first());
+    }
+
+    private static boolean isUnreplicated(Segment segment) {
+        StartPoint point = segment.start();
+        return point != null && point.name().startsWith(PointCatalog.UNREPLICATED);
     }
 
     /// Whether a segment's point stays even on a full drive, until the operator releases the hold.
@@ -71,8 +82,7 @@ public final class KeptPoints {
         List<Segment> points = points();
         long newest = points.isEmpty() ? 0 : points.getLast().span().first();
         MachineRecord record = disks.record();
-        if (record.kept().contains(newest)
-                && disks.replica().journal().since(newest).stream().allMatch(it -> it.runs() == 0 && !it.isDamaged())) {
+        if (record.kept().contains(newest) && disks.points().isAtNewest()) {
             try {
                 disks.store(record.withKept(
                         record.kept().stream().filter(it -> it != newest).toList()));
@@ -99,6 +109,17 @@ public final class KeptPoints {
 
     /// Returns how to reach the kept points that a later point has superseded, or an empty string if there are none.
     public String advice() {
+        Stream<String> overwritten = points().stream()
+                .filter(KeptPoints::isUnreplicated)
+                .map(point ->
+                        "the failback has replaced unreplicated writes on the source host. If you need them, copy the recovery point %s before it expires"
+                                .formatted(PointCatalog.start(point).name()));
+        return Stream.concat(overwritten, Stream.of(comparisonAdvice()))
+                .filter(text -> !text.isEmpty())
+                .collect(Collectors.joining("; "));
+    }
+
+    private String comparisonAdvice() {
         List<Long> kept = disks.record().kept();
         List<String> times = points().reversed().stream()
                 .skip(1)

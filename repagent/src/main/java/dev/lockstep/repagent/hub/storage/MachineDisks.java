@@ -22,6 +22,8 @@ import java.util.Set;
 import java.util.TreeMap;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Semaphore;
+import java.util.function.Predicate;
+import java.util.stream.IntStream;
 import org.jspecify.annotations.Nullable;
 
 /// The files of a machine: its record, images and journal. The caller serialises changes.
@@ -119,6 +121,43 @@ public final class MachineDisks implements Closeable {
     /// Whether a volume is neither in the newest recovery point nor being added.
     public boolean isRemoved(int volume) {
         return points.isRemoved(volume) && !present.contains(volume);
+    }
+
+    /// Whether the replica of a removed volume has been deleted. The volume keeps its number, with a size of 0.
+    public boolean isForgotten(String volume) {
+        int number = record.volumes().indexOf(new Volume(volume, 0));
+        return number >= 0 && points.isRemoved(number);
+    }
+
+    /// Returns the numbers of the removed volumes that have a replica, but are in no recovery point.
+    ///
+    /// @param wasAbsent whether the last connection of the source lacked a volume
+    public List<Integer> expiredVolumes(Predicate<String> wasAbsent) {
+        List<Volume> volumes = record.volumes();
+        return IntStream.range(0, record.recovered() == null ? volumes.size() : 0)
+                .filter(number ->
+                        isRemoved(number) && wasAbsent.test(volumes.get(number).name()))
+                .filter(number -> replica.images().get(number).size() > 0 && !points.isCovered(number))
+                .boxed()
+                .toList();
+    }
+
+    /// Empties the replica of an expired volume. Nothing may use its image. A start completes this after a crash.
+    public void forget(int number) throws IOException {
+        List<Volume> volumes = new ArrayList<>(record.volumes());
+        volumes.set(number, new Volume(volumes.get(number).name(), 0));
+        store(record.with(volumes));
+        List<ReplicaImage> images = new ArrayList<>(replica.images());
+        ReplicaImage old = images.set(number, openImage(volumes.get(number), true));
+        replica = new Replica(journal, List.copyOf(images), spaceHandler);
+        old.releaseSpace();
+    }
+
+    /// Stores [MachineRecord#unsaved] if it has changed.
+    public void storeUnsaved(List<String> volumes) throws IOException {
+        if (!volumes.equals(record.unsaved())) {
+            store(record.withUnsaved(volumes));
+        }
     }
 
     public void store(MachineRecord fresh) throws IOException {
@@ -239,6 +278,10 @@ public final class MachineDisks implements Closeable {
     private ReplicaImage openImage(Volume volume, boolean isRecorded) throws IOException {
         List<String> names = directory.names();
         boolean exists = names.contains(volume.image());
+        if (volume.bytes() == 0
+                && (!exists || directory.path().resolve(volume.image()).toFile().length() > 0)) {
+            return new ReplicaImage(volume.image(), file(volume.image(), false), file(volume.checksums(), false));
+        }
         HostFile image = isRecorded && !exists ? null : file(volume.image(), exists);
         if (image == null || (isRecorded && image.size() < volume.bytes())) {
             throw new IOException(

@@ -27,9 +27,10 @@ import org.slf4j.event.Level;
 /// @param volumes by volume number
 /// @param recovered null unless the machine runs on the hub
 /// @param kept the first numbers of the segments of the [KeptPoints]
+/// @param unsaved the volumes of a failback's target that may still have the only copy of some writes
 /// @hidden
 public record MachineRecord(
-        UUID generation, List<Volume> volumes, @Nullable Recovered recovered, List<Long> kept) {
+        UUID generation, List<Volume> volumes, @Nullable Recovered recovered, List<Long> kept, List<String> unsaved) {
     private static final String FILE = "machine.json";
     private static final String COPY = FILE + ".copy";
     private static final Logger LOG = LoggerFactory.getLogger(MachineRecord.class);
@@ -66,7 +67,7 @@ public record MachineRecord(
 
     /// Returns the record of a new machine.
     static MachineRecord fresh() {
-        return new MachineRecord(UUID.randomUUID(), List.of(), null, List.of());
+        return new MachineRecord(UUID.randomUUID(), List.of(), null, List.of(), List.of());
     }
 
     /// Whether a directory holds a machine. One that has lost its record is not a new machine.
@@ -145,7 +146,8 @@ public record MachineRecord(
                                     recovered.path("returning").asBoolean(),
                                     recovered.path("attempt").asInt())
                             : null,
-                    json.path("kept").valueStream().map(JsonNode::asLong).toList());
+                    json.path("kept").valueStream().map(JsonNode::asLong).toList(),
+                    json.path("unsaved").valueStream().map(JsonNode::asText).toList());
         } catch (NoSuchFileException e) {
             throw new IOException("%s is missing. Restore it".formatted(file), e);
         } catch (IOException | IllegalArgumentException e) {
@@ -175,18 +177,22 @@ public record MachineRecord(
     }
 
     public MachineRecord with(UUID other) {
-        return new MachineRecord(other, volumes, recovered, kept);
+        return new MachineRecord(other, volumes, recovered, kept, unsaved);
     }
 
     public MachineRecord with(List<Volume> others) {
-        return new MachineRecord(generation, List.copyOf(others), recovered, kept);
+        return new MachineRecord(generation, List.copyOf(others), recovered, kept, unsaved);
     }
 
     public MachineRecord with(@Nullable Recovered now) {
-        return new MachineRecord(generation, volumes, now, kept);
+        return new MachineRecord(generation, volumes, now, kept, unsaved);
     }
 
     public MachineRecord withKept(List<Long> segments) {
-        return new MachineRecord(generation, volumes, recovered, segments);
+        return new MachineRecord(generation, volumes, recovered, segments, unsaved);
+    }
+
+    MachineRecord withUnsaved(List<String> names) {
+        return new MachineRecord(generation, volumes, recovered, kept, names);
     }
 }

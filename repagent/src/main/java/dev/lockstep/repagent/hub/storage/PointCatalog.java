@@ -30,6 +30,9 @@ public final class PointCatalog {
     /// The name of a point whose consistency is unknown.
     public static final String UNVERIFIED = "unverified";
 
+    /// Begins the name of a point with the data that a failback has overwritten on the source host.
+    public static final String UNREPLICATED = "unreplicated-";
+
     /// The time of a point, and the reading of [Time#millis] when it was taken.
     private record Taken(Instant time, long millis) {}
 
@@ -120,6 +123,20 @@ public final class PointCatalog {
         return volume < sizes.size() && sizes.get(volume) == Epoch.ABSENT;
     }
 
+    /// Whether a point has a volume. That includes the points which restoring a damaged file would bring back.
+    boolean isCovered(int volume) {
+        return disks.replica().journal().segments().stream()
+                .anyMatch(segment -> volumes(segment).containsKey(volume));
+    }
+
+    /// Whether the images are known to be as they were at the newest point.
+    public boolean isAtNewest() {
+        List<Segment> all = segments();
+        return !all.isEmpty()
+                && disks.replica().journal().since(all.getLast().span().first()).stream()
+                        .allMatch(it -> it.runs() == 0 && !it.isDamaged());
+    }
+
     private List<Long> newestSizes() {
         List<Segment> all = segments();
         return all.isEmpty() ? List.of() : epoch(all.getLast()).sizes();
@@ -175,8 +192,8 @@ public final class PointCatalog {
     }
 
     /// Adds a point for images that the hub has written itself.
-    public void add(Map<Integer, Volume> volumes) throws IOException {
-        add(new Taken(now(), Time.millis()), false, "", volumes);
+    public void add(String name, Map<Integer, Volume> volumes) throws IOException {
+        add(new Taken(now(), Time.millis()), false, name, volumes);
     }
 
     /// Adds a point for images whose consistency is unknown, with the time of their last change.

@@ -155,6 +155,12 @@ public final class ReplicaImage {
         data.sync();
     }
 
+    /// Frees the space of an image whose files have been deleted, but stay open until the machine is closed.
+    void releaseSpace() throws BlockException {
+        data.gate().resize(0);
+        checksumFile.gate().resize(0);
+    }
+
     /// Declares the checksums of a range unknown.
     void markUnchecked(long offset, long length) {
         long end = Math.min(unchecked.size(), clusterAfter(offset + length));

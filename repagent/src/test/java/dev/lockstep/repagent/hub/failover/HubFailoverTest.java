@@ -671,7 +671,7 @@ class HubFailoverTest {
     }
 
     @ParameterizedTest
-    @ValueSource(ints = {0, 2, 4, 6, 8, 10, 12, 14, 16, 20, 24})
+    @ValueSource(ints = {0, 2, 4, 6, 8, 10, 12, 14, 16, 20, 24, 28, 32})
     void the_hub_keeps_the_guests_writes_through_a_power_cut_in_a_failback(int changes) throws Exception {
         source.write("V1", 0, data(BYTES));
         site.mark("vm1", "full");

@@ -105,7 +105,7 @@ class PointTimesTest {
             disks.storeEpochs(List.of());
         }
         try (MachineDisks disks = MachineDisks.open(directory, _ -> {})) {
-            disks.points().add(Map.of(0, new MachineRecord.Volume("V1", 512)));
+            disks.points().add("", Map.of(0, new MachineRecord.Volume("V1", 512)));
             new HistoryKeeper(new RetentionPolicy(Duration.ofDays(1), Long.MAX_VALUE), directory)
                     .new Account(
                             "vm1", disks.replica()::journal, new ReplicationProgress("vm1", Duration.ZERO, () -> {}))
