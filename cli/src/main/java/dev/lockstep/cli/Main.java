@@ -294,7 +294,8 @@ public final class Main implements Callable<Integer> {
         }
         if (parent != null
                 && (parent.name().equals("img")
-                        || (parent.name().equals("volume") && spec.name().equals("create"))
+                        || (parent.name().equals("volume")
+                                && List.of("create", "restore-blocks").contains(spec.name()))
                         || List.of("nbd", "io", "daemon", STORAGE_DAEMON, "import")
                                 .contains(spec.name()))) {
             spec.addOption(OptionSpec.builder(ALLOW_URL)

@@ -134,7 +134,7 @@ final class Mapping {
             overlay = new BufferOverlay(
                     state.source(),
                     Gate.readOnly(remote),
-                    BufferStore.inDirectory(Path.of("/var/tmp")).create("lockstep-journal", remote.size()),
+                    BufferStore.unnamedIn(Path.of("/var/tmp")).create("lockstep-journal", remote.size()),
                     OVERLAY_CLUSTER_BYTES,
                     ByteBudget.unlimited());
         }

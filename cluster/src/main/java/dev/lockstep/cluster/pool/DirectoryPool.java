@@ -5,6 +5,7 @@ import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.FileOptions;
+import dev.lockstep.block.file.SideFiles;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.DriveRecord;
 import dev.lockstep.cluster.catalog.Names;
@@ -46,6 +47,7 @@ import org.slf4j.LoggerFactory;
 ///
 /// @hidden
 public final class DirectoryPool implements Pool {
+    private static final String MARKER = "host";
     private static final Pattern REPLICA = Pattern.compile("[^@]+@([^@~]+)");
     private static final List<String> FORMATS = List.of("raw", "qcow2");
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.cluster");
@@ -70,6 +72,11 @@ public final class DirectoryPool implements Pool {
         this.drive = drive;
         this.directory = directory.toAbsolutePath();
         this.host = host;
+    }
+
+    /// Whether a directory is a drive of any host.
+    public static boolean isPool(Path directory) {
+        return Files.isRegularFile(directory.resolve(MARKER));
     }
 
     /// Creates the pool, or accepts one of this host. A pool without replicas forgets its cluster.
@@ -159,7 +166,7 @@ public final class DirectoryPool implements Pool {
     }
 
     private Path marker() {
-        return directory.resolve("host");
+        return directory.resolve(MARKER);
     }
 
     private Path catalog() {
@@ -225,6 +232,7 @@ public final class DirectoryPool implements Pool {
     @Override
     public Replica create(VolumeRecord volume) throws IOException {
         return install(volume, "raw", image -> {
+            SideFiles.createImage(image, List.of(), 0);
             try (RandomAccessFile file = new RandomAccessFile(image.toFile(), "rw")) {
                 file.setLength(volume.sizeBytes());
                 file.getChannel().force(true);

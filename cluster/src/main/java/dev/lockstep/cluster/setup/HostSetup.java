@@ -18,6 +18,7 @@ import java.nio.channels.FileChannel;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardOpenOption;
+import java.nio.file.attribute.PosixFilePermissions;
 import java.time.Duration;
 import java.util.List;
 import java.util.Objects;
@@ -200,7 +201,14 @@ public final class HostSetup {
     }
 
     private void preparePool(HostConfig config, boolean isMember) throws IOException, InterruptedException {
-        files.createDirectory(config.pool());
+        if (host.isService()) {
+            SystemServices.checkPool(config.pool());
+        }
+        if (!Files.isDirectory(config.pool())) {
+            files.createDirectory(config.pool());
+            // The copy of the catalog has the passwords in the guests' definitions.
+            Files.setPosixFilePermissions(config.pool(), PosixFilePermissions.fromString("rwxr-x---"));
+        }
         List<Path> before = entries(config.pool());
         ClusterSetup.prepare(config, Storage.of(config.name(), SystemServices.driveList(config)), isMember);
         List<Path> added = entries(config.pool()).stream()

@@ -1,11 +1,11 @@
 package dev.lockstep.cluster.setup;
 
-import dev.lockstep.block.text.TextFile;
 import dev.lockstep.cluster.access.HostKeys;
 import dev.lockstep.cluster.access.KeyFiles;
 import dev.lockstep.cluster.access.SetupFiles;
 import dev.lockstep.cluster.etcd.EtcdMember;
 import dev.lockstep.cluster.host.HostConfig;
+import dev.lockstep.cluster.pool.DirectoryPool;
 import dev.lockstep.colo.runtime.Task;
 import java.io.IOException;
 import java.nio.charset.StandardCharsets;
@@ -29,11 +29,10 @@ public final class SystemServices {
     static final String ETCD_GROUP = "etcd";
     public static final Path DATA = Path.of("/var/lib/lockstep");
     static final Path ETCD_DATA = Path.of("/var/lib/etcd");
+    static final Path UNITS = Path.of("/etc/systemd/system");
     public static final Path SOCKETS = Path.of("/run/lockstep");
 
     private static final Path CONFIGURATION = Path.of("/etc/lockstep");
-    private static final Path UNITS = Path.of("/etc/systemd/system");
-    private static final Path ETCD_DEFAULTS = Path.of("/etc/default/etcd");
 
     /// The directories that the unit makes read-only, and those that it hides. It sees later mounts everywhere else.
     private static final List<String> READ_ONLY = List.of("/usr", "/boot", "/efi", "/etc");
@@ -72,8 +71,8 @@ public final class SystemServices {
                 isPackaged ? ETCD_GROUP : null);
     }
 
-    /// Checks that the services can be set up, and changes nothing.
-    public static void check(boolean runsEtcd) throws IOException {
+    /// Checks that the services can be set up, and that no other program uses the etcd that this would replace.
+    public static void check(boolean runsEtcd) throws IOException, InterruptedException {
         if (!Files.isWritable(UNITS) || !Files.isDirectory(Path.of("/run/systemd/system"))) {
             throw new IOException("cannot set up the service: this needs root and systemd. Run the command as root,"
                     + " or set LOCKSTEP_CONFIG_DIR to only write the configuration there");
@@ -86,12 +85,17 @@ public final class SystemServices {
             throw new IOException(
                     "cannot configure etcd: it is not installed. Run `apt-get install etcd-server`, and then this command again");
         }
-        if (runsEtcd
-                && Files.exists(ETCD_DEFAULTS)
-                && !TextFile.read(ETCD_DEFAULTS).statements("#").isEmpty()) {
-            throw new IOException(("cannot configure etcd: %s has settings, so this host's etcd is in use. Pass --etcd"
-                            + " to use that cluster, or remove the settings")
-                    .formatted(ETCD_DEFAULTS));
+        if (runsEtcd) {
+            DebianEtcd.requireUnused();
+        }
+    }
+
+    /// Fails if [#grantPool] would take a directory with other files away from its owner.
+    static void checkPool(Path pool) throws IOException {
+        if (Files.isDirectory(pool) && !DirectoryPool.isPool(pool) && hasForeignFiles(pool)) {
+            throw new IOException(
+                    "cannot create the pool %s: it has other files, and only the user lockstep would keep access to them. Pass an empty or a new directory, such as --pool %s"
+                            .formatted(pool, pool.resolve("lockstep")));
         }
     }
 
@@ -145,7 +149,7 @@ public final class SystemServices {
         if (before.owner().getName().equals(USER)) {
             return addition.run();
         }
-        if (!isEmpty(real)) {
+        if (hasForeignFiles(real)) {
             throw new IOException(failure + "it has other files; pass an empty directory on that drive");
         }
         run("chown", USER, "--", real.toString());
@@ -162,6 +166,10 @@ public final class SystemServices {
         }
     }
 
+    private static boolean hasForeignFiles(Path directory) throws IOException {
+        return !Files.getOwner(directory).getName().equals(USER) && !isEmpty(directory);
+    }
+
     private static boolean isEmpty(Path directory) throws IOException {
         try (Stream<Path> entries = Files.list(directory)) {
             return entries.allMatch(it -> it.endsWith("lost+found"));
@@ -170,7 +178,7 @@ public final class SystemServices {
 
     /// Makes Debian's etcd use a file of settings, and restarts it.
     public static void startEtcd(SetupFiles files, Path settings) throws IOException, InterruptedException {
-        files.write(UNITS.resolve("etcd.service.d/lockstep.conf"), """
+        files.write(DebianEtcd.DROP_IN, """
                 [Unit]
                 After=network-online.target
 
@@ -189,6 +197,10 @@ public final class SystemServices {
     /// Returns when the new process has started, which may be before it has joined the others.
     static void restartEtcd() throws IOException, InterruptedException {
         run("systemctl", "restart", "etcd");
+    }
+
+    static void stopEtcd() throws IOException, InterruptedException {
+        run("systemctl", "stop", "etcd");
     }
 
     /// Starts the host's service, and returns when it accepts clients.

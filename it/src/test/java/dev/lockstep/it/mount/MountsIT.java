@@ -111,12 +111,26 @@ class MountsIT {
         assertEquals("ok\n" + last, host.run(check.replace("LAST", last)));
     }
 
+    /// Ends with the advised remedy. The other hosts keep the etcd that their package has installed.
+    private void initTakesOverNothingThatIsInUse(String init) {
+        alpha.run("mkdir /srv/site; touch /srv/site/index.html");
+        assertRejected("it has other files", alpha, init + " --pool /srv/site");
+        alpha.run("apt-get install -y etcd-client; systemctl start etcd; etcdctl put leader db1");
+        assertRejected("has the data of another program", alpha, init);
+        assertEquals("db1", alpha.run("etcdctl get --print-value-only leader; systemctl stop etcd"));
+        String error = alpha.attempt(init).errors();
+        assertTrue(error.contains("has the data of another program"), error);
+        alpha.run(error.replaceFirst("(?s).*run `([^`]*)`.*", "$1"));
+    }
+
     @Test
     @Order(1)
     void one_host_at_a_time_mounts_a_volume() throws Exception {
         hosts.build("it/rigs/copy-programs \"$share/tools\" sqlite3 mkfs.ext4 e2fsck mkfs.xfs xfs_growfs");
         ClusterGuestStages.concurrently(all(), host -> host.run(INSTALL));
-        String join = ClusterGuestStages.joinCommand(alpha.run(ClusterGuestStages.GUIDE.get("lockstep cluster init")));
+        String init = ClusterGuestStages.GUIDE.get("lockstep cluster init").strip();
+        initTakesOverNothingThatIsInUse(init);
+        String join = ClusterGuestStages.joinCommand(alpha.run(init));
         bravo.run(join);
         charlie.run(join);
         alpha.run("lockstep cluster status --wait\n" + GUIDE.get("lockstep volume create"));

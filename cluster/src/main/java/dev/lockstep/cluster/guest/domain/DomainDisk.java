@@ -176,7 +176,7 @@ public record DomainDisk(Xml disk, Path socket) {
 
     /// Returns why a volume cannot replace this disk; empty if it can.
     public Optional<String> importObstacle() {
-        if (disk.has("encryption") || disk.has("source/encryption")) {
+        if (layers().stream().anyMatch(it -> it.has("encryption") || it.has("source/encryption"))) {
             return Optional.of("it is encrypted, and a volume would hold its plain text");
         }
         if (disk.has("shareable") || disk.get("device").equals("lun")) {

@@ -63,6 +63,16 @@ class DomainXmlTest {
     }
 
     @Test
+    void a_disk_with_an_encrypted_backing_image_is_not_imported() throws IOException {
+        String backing = "<backingStore type='file'><source file='/b'>%s</source></backingStore>";
+        DomainXml plain = parse(FILE.formatted(backing.formatted("")));
+        assertTrue(plain.localDisks().getFirst().importObstacle().isEmpty());
+        DomainXml encrypted = parse(FILE.formatted(backing.formatted("<encryption format='luks'/>")));
+        assertTrue(
+                encrypted.localDisks().getFirst().importObstacle().orElseThrow().contains("plain text"));
+    }
+
+    @Test
     void every_writable_disk_must_be_a_volume_of_this_cluster() {
         assertTrue(rejection(volume() + FILE.formatted("")).startsWith("its writable disk vdb is not a volume"));
         assertTrue(rejection(volume().replace("cluster.sock", "vm1.sock")).startsWith("its writable disk vda"));
