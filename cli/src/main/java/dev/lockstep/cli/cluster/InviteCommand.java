@@ -41,6 +41,7 @@ import picocli.CommandLine.Option;
             "Print the command with which another host joins this host's cluster.",
             "",
             "The command contains a token, for which any number of hosts receive the cluster's key until it expires. `cluster rotate-key` ends all tokens."
+                    + " Run it in bash or zsh, which pass the token on standard input, so that no process list shows it."
         },
         footer = {"", "Example:", "  lockstep cluster invite --valid-for 10m"})
 final class InviteCommand implements Callable<Integer> {
@@ -125,9 +126,7 @@ final class InviteCommand implements Callable<Integer> {
         ClusterKey key = ring.current();
         JoinToken token =
                 validity == null ? null : JoinToken.issue(key, Instant.now().plus(validity));
-        List<String> words = new ArrayList<>(List.of(require(file, "--monitor")));
-        // Scripts take the word after --key from this output, and pass it to `cluster join`.
-        words.addAll(List.of("--key", token == null ? key.hex() : token.text()));
+        List<String> words = new ArrayList<>();
         String certificates = file.get(EtcdOptions.CERTIFICATES);
         boolean isManaged = EtcdOptions.isManaged(file);
         if (isManaged) {
@@ -143,8 +142,12 @@ final class InviteCommand implements Callable<Integer> {
                         ? "Run this command on each other host. Keep it secret: its key gives access to all volumes."
                         : "Run this command on each other host. Keep it secret: until %s, its token gives access to all volumes."
                                 .formatted(token.expiry()));
-        System.out.println("  lockstep cluster join "
-                + words.stream().map(OptionFile::quote).collect(Collectors.joining(" ")));
+        System.out.printf(
+                "  lockstep cluster join %s --key %s%s %s%n",
+                OptionFile.quote(require(file, "--monitor")),
+                JoinCommand.HERE_STRING,
+                token == null ? key.hex() : token.text(),
+                words.stream().map(OptionFile::quote).collect(Collectors.joining(" ")));
         if (!isManaged && (certificates != null || file.get(EtcdOptions.PASSWORD) != null)) {
             System.out.println(
                     "The files that it names must exist there, and the user lockstep must be able to read them.");

@@ -3,6 +3,7 @@ package dev.lockstep.cli.cluster;
 import dev.lockstep.block.text.TextFile;
 import dev.lockstep.cli.common.ClusterOption;
 import dev.lockstep.cli.common.OptionFile;
+import dev.lockstep.cli.server.ProcessArguments;
 import dev.lockstep.cluster.access.ClusterKey;
 import dev.lockstep.cluster.access.JoinToken;
 import dev.lockstep.cluster.access.KeyRing;
@@ -38,6 +39,10 @@ import picocli.CommandLine.Parameters;
             "  lockstep cluster join 10.0.0.11:10901 --key - --etcd-hosts 10.0.0.11,10.0.0.12,10.0.0.13"
         })
 final class JoinCommand implements Callable<Integer> {
+    /// Precedes the secret in an invitation. A shell takes that word for `-` and a redirection of standard input.
+    /// Scripts
+    /// pass it on as one argument, which is accepted too.
+    static final String HERE_STRING = "-<<<";
 
     private static final int KEY_INPUT_BYTES_MAX = 4096;
 
@@ -60,6 +65,7 @@ final class JoinCommand implements Callable<Integer> {
 
     @Override
     public Integer call() throws IOException, InterruptedException {
+        String secret = readSecret();
         Address.Tcp monitor = HostAddress.parse("HOST", other, SetupOptions.PORT_DEFAULT + 1);
         boolean isRepeat = Files.exists(ClusterOption.defaultFile());
         if (isRepeat) {
@@ -67,7 +73,6 @@ final class JoinCommand implements Callable<Integer> {
         }
         SetupOptions.Host host = options.host(monitor);
         Inviter inviter = new Inviter(monitor);
-        String secret = secret(keyText);
         ClusterKey key = JoinToken.resembles(secret)
                 ? inviter.redeem(
                         JoinToken.parse(secret), isRepeat ? host.directory().resolve(KeyRing.FILE) : null)
@@ -88,10 +93,12 @@ final class JoinCommand implements Callable<Integer> {
         return 0;
     }
 
-    private static String secret(String value) throws IOException {
-        return value.equals("-")
-                ? TextFile.decode("standard input", System.in.readNBytes(KEY_INPUT_BYTES_MAX))
-                        .text()
-                : value;
+    private String readSecret() throws IOException {
+        if (keyText.equals("-")) {
+            return TextFile.decode("standard input", System.in.readNBytes(KEY_INPUT_BYTES_MAX))
+                    .text();
+        }
+        ProcessArguments.hide(keyText);
+        return keyText.replace(HERE_STRING, "");
     }
 }

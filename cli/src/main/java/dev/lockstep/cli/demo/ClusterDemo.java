@@ -195,10 +195,15 @@ final class ClusterDemo {
         }
         for (String host : HOSTS.subList(1, HOSTS.size())) {
             use(host);
-            String _ = stage.runQuietly(Stream.concat(
-                            Stream.of(invitation.split(" ", -1)).skip(1),
-                            Stream.of("--name", host, "--address", address(host)))
-                    .toArray(String[]::new));
+            String _ = stage.runWithInput(
+                    invitation.replaceFirst(".*<<<(\\S+).*", "$1"),
+                    Stream.concat(
+                                    Stream.of(invitation
+                                                    .replaceFirst("<<<\\S+", "")
+                                                    .split(" ", -1))
+                                            .skip(1),
+                                    Stream.of("--name", host, "--address", address(host)))
+                            .toArray(String[]::new));
             serve(host);
         }
     }

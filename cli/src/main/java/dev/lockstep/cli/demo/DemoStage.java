@@ -5,6 +5,7 @@ import dev.lockstep.cluster.guest.libvirt.Libvirt;
 import java.io.BufferedReader;
 import java.io.IOException;
 import java.io.UncheckedIOException;
+import java.io.Writer;
 import java.lang.management.ManagementFactory;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
@@ -164,12 +165,20 @@ final class DemoStage implements AutoCloseable {
 
     /// Runs a command, which must succeed, and returns its output without printing it.
     String runQuietly(String... arguments) throws IOException, InterruptedException {
+        return runWithInput("", arguments);
+    }
+
+    /// Runs a command as [#runQuietly] does, with a text on its standard input.
+    String runWithInput(String input, String... arguments) throws IOException, InterruptedException {
         printCommand(arguments);
         Path output = file("command.out");
         Process process = builder(command(arguments))
                 .redirectErrorStream(true)
                 .redirectOutput(output.toFile())
                 .start();
+        try (Writer pipe = process.outputWriter()) {
+            pipe.write(input);
+        }
         if (!process.waitFor(COMMAND_LIMIT_MINUTES, TimeUnit.MINUTES)) {
             process.destroyForcibly();
             throw new IOException("the command did not end within %d minutes".formatted(COMMAND_LIMIT_MINUTES));
@@ -195,12 +204,12 @@ final class DemoStage implements AutoCloseable {
         clean();
     }
 
-    /// Prints a command as a user would type it, without the values of secrets.
+    /// Prints a command as a user would type it.
     private void printCommand(String... arguments) {
         String line = Stream.of(arguments)
                 .map(word -> word.contains(" ") || word.contains("?") ? "'" + word + "'" : word)
                 .collect(Collectors.joining(" "));
-        print("$ lockstep " + line.replaceAll("--key \\S+", "--key ..."));
+        print("$ lockstep " + line);
     }
 
     /// Returns the command that starts Lockstep: the launcher, which uses a start-up cache for each subcommand, or

@@ -11,6 +11,7 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.function.UnaryOperator;
 
 /// Removes secrets from this process's command line, which every user can read in the process list.
 ///
@@ -40,16 +41,21 @@ public final class ProcessArguments {
         for (String argument : typed) {
             if (!Urls.redact(argument).equals(argument)) {
                 secret = List.of(typed);
-                overwrite();
+                overwrite(Urls::redact);
                 break;
             }
         }
         return typed;
     }
 
+    /// Hides the value of an option that is a secret.
+    public static void hide(String value) {
+        overwrite(argument -> value.isEmpty() ? argument : argument.replace(value, "***"));
+    }
+
     /// Each argument keeps its place, and is cut or padded with spaces.
     @SuppressWarnings("restricted")
-    private static void overwrite() {
+    private static void overwrite(UnaryOperator<String> redaction) {
         try {
             String status = new String(Files.readAllBytes(Path.of("/proc/self/stat")), UTF_8);
             String[] fields = status.substring(status.lastIndexOf(')') + 2).split(" ", -1);
@@ -61,7 +67,7 @@ public final class ProcessArguments {
             for (int begin = 0, end = 0; end < bytes.length; end++) {
                 if (bytes[end] == 0) {
                     String argument = new String(bytes, begin, end - begin, UTF_8);
-                    String hidden = Urls.redact(argument);
+                    String hidden = redaction.apply(argument);
                     if (!hidden.equals(argument)) {
                         memory.put(begin, (hidden + " ".repeat(end - begin)).getBytes(UTF_8), 0, end - begin);
                     }

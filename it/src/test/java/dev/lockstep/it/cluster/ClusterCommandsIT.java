@@ -19,6 +19,7 @@ import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardOpenOption;
+import java.nio.file.attribute.PosixFilePermissions;
 import java.time.Duration;
 import java.util.HashMap;
 import java.util.List;
@@ -127,6 +128,18 @@ class ClusterCommandsIT {
                         "etcd", "etcd://" + members)));
         String join = joinCommand(setUp("alpha", initCommand()));
         assertTrue(join.contains("127.0.0.99"), join);
+    }
+
+    @Test
+    void a_shell_passes_the_printed_token_on_standard_input_and_other_users_cannot_read_the_pool() throws IOException {
+        String join = joinCommand(setUp("alpha", initCommand()));
+        String output = Peer.run("bash", "-c", "join() { echo \"$*\"; cat; }; " + join)
+                .expectSuccess()
+                .output();
+        assertTrue(output.matches("\\S+ --key - --etcd-hosts \\S+\n\\d+\\.\\p{XDigit}{32}\\s*"), output);
+        assertEquals(
+                "rwxr-x---",
+                PosixFilePermissions.toString(Files.getPosixFilePermissions(directory.resolve("alpha/pool"))));
     }
 
     private String initCommand() {

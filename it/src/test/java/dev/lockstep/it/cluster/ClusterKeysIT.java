@@ -160,7 +160,7 @@ class ClusterKeysIT {
             String brief = joinCommand(cluster.setUp("bravo", "invite --valid-for 1"));
             await().atMost(TIMEOUT)
                     .until(() -> System.currentTimeMillis() / 1000
-                            > Long.parseLong(brief.replaceFirst(".*--key (\\d+).*", "$1")));
+                            > Long.parseLong(brief.replaceFirst(".*--key -<<<(\\d+).*", "$1")));
             assertContains(
                     cluster.setUp("delta", brief + " --address " + cluster.address("delta"))
                             .expectErrorLine(),
