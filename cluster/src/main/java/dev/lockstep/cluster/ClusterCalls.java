@@ -3,8 +3,11 @@ package dev.lockstep.cluster;
 import com.fasterxml.jackson.annotation.JsonCreator;
 import com.fasterxml.jackson.annotation.JsonValue;
 import dev.lockstep.cluster.call.Call;
+import dev.lockstep.cluster.catalog.Catalog;
+import dev.lockstep.cluster.catalog.ClusterSettings;
 import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.RebalanceSettings;
+import dev.lockstep.cluster.catalog.RebuildSettings;
 import dev.lockstep.cluster.catalog.ScrubSettings;
 import dev.lockstep.cluster.etcd.EtcdMember;
 import dev.lockstep.cluster.event.EventList;
@@ -62,7 +65,31 @@ public final class ClusterCalls {
             @Nullable Long replaceAfterSeconds,
             @Nullable Long rebuildBytesPerSecond,
             @Nullable RebalanceSettings rebalance,
-            @Nullable ScrubSettings scrub) {}
+            @Nullable ScrubSettings scrub) {
+        /// The settings of a new cluster.
+        public static final AllSettings DEFAULT = of(Catalog.EMPTY);
+
+        public static AllSettings of(Catalog catalog) {
+            return new AllSettings(
+                    catalog.version() == 0
+                            ? ClusterSettings.REPLACE_AFTER_DEFAULT.toSeconds()
+                            : catalog.settings().replaceAfterSeconds(),
+                    RebuildSettings.of(catalog).bytesPerSecond(),
+                    RebalanceSettings.of(catalog),
+                    ScrubSettings.of(catalog));
+        }
+
+        /// Returns the arguments of `cluster-set` that lead to these settings.
+        public Settings toRequest() {
+            return new Settings(
+                    replaceAfterSeconds,
+                    scrub == null ? null : scrub.intervalSeconds(),
+                    scrub == null ? null : scrub.bytesPerSecond(),
+                    rebuildBytesPerSecond,
+                    rebalance == null ? null : rebalance.enabled(),
+                    rebalance == null ? null : rebalance.afterSeconds());
+        }
+    }
 
     public record Recover(
             @Argument(value = "Proceed even if some hosts do not respond.", otherwise = "false")

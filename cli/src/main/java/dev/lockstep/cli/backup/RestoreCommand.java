@@ -73,7 +73,9 @@ final class RestoreCommand extends RepositoryCommand.WithKey {
                     "Overwrite a file, device or export that contains data, or a volume or guest that exists. Its contents are lost, but a volume keeps them as a snapshot.")
     private boolean force;
 
-    @Option(names = "--decrypt", description = "Allow a file or device to store an encrypted disk as plain text.")
+    @Option(
+            names = "--decrypt",
+            description = "Allow a file, a device or a volume to store an encrypted disk as plain text.")
     private boolean decrypt;
 
     @Parameters(arity = "0..1", paramLabel = "TARGET", description = "The file, block device or NBD URI to write.")
@@ -95,7 +97,7 @@ final class RestoreCommand extends RepositoryCommand.WithKey {
     @Option(
             names = "--all",
             description =
-                    "Instead of TARGET, restore all guests and volumes of a schedule's location. It overwrites nothing, leaves guests stopped, and continues if it is repeated.")
+                    "Instead of TARGET, restore all guests and volumes of a schedule's location, with their snapshot schedules and the cluster's settings. It overwrites nothing, leaves guests stopped, and continues if it is repeated.")
     private boolean all;
 
     @Option(
@@ -103,6 +105,15 @@ final class RestoreCommand extends RepositoryCommand.WithKey {
             paramLabel = "REPOSITORY",
             description = "With --all, leave out guests/NAME or volumes/NAME. Repeatable.")
     private List<String> excluded = new ArrayList<>();
+
+    @Option(names = "--dry-run", description = "With --all, print the plan and check the space, and change nothing.")
+    private boolean dryRun;
+
+    @Option(
+            names = "--cancel",
+            description =
+                    "With --all, end the report of `cluster status` on what a restore from this location has left undone. What is restored stays.")
+    private boolean cancel;
 
     @Mixin
     private OriginOption origin = new OriginOption();
@@ -129,11 +140,23 @@ final class RestoreCommand extends RepositoryCommand.WithKey {
         if (!all && !excluded.isEmpty()) {
             throw new UsageError("--exclude needs --all");
         }
+        if (!all && (dryRun || cancel)) {
+            throw new UsageError("--dry-run and --cancel need --all");
+        }
+        if (dryRun && cancel) {
+            throw new UsageError("pass either --dry-run or --cancel");
+        }
         if (target != null && driveClass != null) {
             throw new UsageError("--class needs --volume, --guest or --all");
         }
         if (target == null && format != null) {
             throw new UsageError("--target-format needs a TARGET");
+        }
+        if (cancel) {
+            try (ClusterClient client = cluster.client()) {
+                SiteRestore.cancel(client, repo);
+            }
+            return;
         }
         if (all) {
             restoreAll();
@@ -162,9 +185,9 @@ final class RestoreCommand extends RepositoryCommand.WithKey {
         SiteSelection selection =
                 new SiteSelection(location(), excluded, at == null ? null : BackupList.matcher(at), origin.id);
         try (ClusterClient client = cluster.client()) {
-            Map<String, String> failures = new SiteRestore(
-                            client, Network.of(PairTls.NONE), key(), driveClass, System.out::println)
-                    .run(selection);
+            SiteRestore restore =
+                    new SiteRestore(client, Network.of(PairTls.NONE), key(), driveClass, System.out::println);
+            Map<String, String> failures = dryRun ? restore.dryRun(selection) : restore.run(selection);
             failures.forEach((label, cause) -> System.err.printf("%s: %s%n", label, cause));
             if (!failures.isEmpty()) {
                 throw new IOException("cannot restore %s. Correct the causes above, and repeat the command"
@@ -205,6 +228,9 @@ final class RestoreCommand extends RepositoryCommand.WithKey {
                     client, Network.of(PairTls.NONE), repository, backup, force, System.err::println);
             restore.setDriveClass(driveClass);
             List<Manifest.Disk> disks = guest == null ? List.of(BackupList.disk(backup, match.disk())) : backup.disks();
+            if (!decrypt && disks.stream().anyMatch(Manifest.Disk::sourceEncrypted)) {
+                throw EncryptionRule.refusal("its replicas", EncryptionRule.DECRYPT_OPTION);
+            }
             if (guest == null) {
                 restore.volume(disks.getFirst(), subject.name());
             } else {

@@ -99,6 +99,9 @@ public enum Action {
     RUN_SCHEDULE("{item} schedule run"),
     /// The schedule of the kind `item` for the `volume` or the `guest`.
     REMOVE_SCHEDULE("{item} schedule remove"),
+    /// From the location `item`, with the options of the earlier command.
+    RESTORE_SITE("backup restore --all --repo {item}"),
+    CANCEL_RESTORE("backup restore --all --repo {item} --cancel"),
     /// Start or resume the `guest`.
     START_GUEST("guest start"),
     /// The operator chooses the hosts of the `guest`.

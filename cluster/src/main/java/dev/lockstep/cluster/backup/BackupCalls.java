@@ -121,5 +121,20 @@ public final class BackupCalls {
                     Nothing.class)
             .needs(Feature.BACKUP_CHECKS);
 
+    static final Call<SiteRestoreRecord, Nothing> RECORD_SITE_RESTORE = Call.command(
+            "x-host-backup-restore-record",
+            "Records what a restore of a location has yet to restore, so that the status reports it.",
+            SiteRestoreRecord.class,
+            Nothing.class);
+
+    record CancelRestore(
+            @Argument("The location of the backups.") String location) {}
+
+    static final Call<CancelRestore, Nothing> CANCEL_SITE_RESTORE = Call.command(
+            "x-host-backup-restore-cancel",
+            "Ends the status's report on the restore of a location.",
+            CancelRestore.class,
+            Nothing.class);
+
     private BackupCalls() {}
 }

@@ -53,11 +53,8 @@ record BackupJob(
         Destinations destinations,
         Map<Target, ReadPacer.Budget> budgets)
         implements Scheduler.Job {
-    // The keys of a schedule's settings.
-
+    /// The key of a schedule's setting with the ID of its [Destination].
     static final String DESTINATION = "destination";
-    static final String ENCRYPT = "encrypt";
-    static final String COMPRESS = "compress";
 
     /// The cluster size of a backup's images.
     private static final int CLUSTER_BYTES = 64 << 10;
@@ -286,7 +283,7 @@ record BackupJob(
                             group.time(),
                             disks,
                             Contents.of(index.catalog(), volumes, guest).toAttachments(),
-                            run.schedule().settings().containsKey(COMPRESS))
+                            run.schedule().settings().containsKey(Schedule.COMPRESS))
                     .writeTo(repository, log::accept);
         }
     }

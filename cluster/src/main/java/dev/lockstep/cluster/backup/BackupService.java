@@ -87,6 +87,11 @@ public final class BackupService implements AutoCloseable {
                         .toArray(String[]::new)),
                 BackupCalls.SET_REPLICAS.perform(this::raiseReplicas),
                 BackupCalls.MARK_RESTORED.perform(this::markRestored),
+                BackupCalls.RECORD_SITE_RESTORE.perform(it -> {
+                    ClusterView _ =
+                            host.store().update(_ -> new CatalogEdit().put(SiteRestoreRecord.key(it.location()), it));
+                }),
+                BackupCalls.CANCEL_SITE_RESTORE.perform(it -> cancelRestore(it.location())),
                 BackupCalls.PREPARE.perform(this::prepare),
                 BackupCalls.FETCH.serve(it ->
                         destinations.find(it.id()).orElseThrow(() -> new IOException("this host does not have it"))));
@@ -109,7 +114,22 @@ public final class BackupService implements AutoCloseable {
                         .withRestored(new VolumeSettings.Restored(request.backup(), request.complete()))
                         .addTo(edit, view.catalog(), volume);
             }
+            if (request.complete()) {
+                SiteRestoreRecord.markRestored(view.catalog(), request.volumes(), edit);
+            }
             return edit;
+        });
+    }
+
+    private void cancelRestore(String location) throws IOException, InterruptedException {
+        String key = SiteRestoreRecord.key(location);
+        ClusterView _ = host.store().update(view -> {
+            if (view.catalog().get(key).isEmpty()) {
+                throw new IOException(
+                        "cannot cancel the restore from %s: the cluster has no record of one. Pass the location that `lockstep cluster status` names"
+                                .formatted(location));
+            }
+            return new CatalogEdit().delete(key);
         });
     }
 
@@ -162,8 +182,8 @@ public final class BackupService implements AutoCloseable {
         Map<String, String> settings =
                 new HashMap<>(Map.of(Schedule.REPO, destination.repo(), BackupJob.DESTINATION, id));
         Map.of(
-                        BackupJob.ENCRYPT, destination.key() != null,
-                        BackupJob.COMPRESS, request.compress(),
+                        Schedule.ENCRYPT, destination.key() != null,
+                        Schedule.COMPRESS, request.compress(),
                         Schedule.QUIESCE, request.quiesce())
                 .forEach((option, given) -> settings.compute(option, (_, _) -> given ? "true" : null));
         Long interval = request.verifyInterval();
@@ -175,7 +195,7 @@ public final class BackupService implements AutoCloseable {
         }
         Long rate = request.verifyRate();
         if (rate != null) {
-            settings.put(VerificationJob.RATE, rate("--verify-rate", rate));
+            settings.put(Schedule.VERIFY_RATE, rate("--verify-rate", rate));
         }
         if (request.rate() != 0) {
             settings.put(Schedule.RATE, rate("--rate", request.rate()));

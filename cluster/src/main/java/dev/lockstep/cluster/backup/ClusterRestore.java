@@ -19,6 +19,7 @@ import dev.lockstep.cluster.guest.domain.DomainXml;
 import dev.lockstep.cluster.guest.domain.FirmwareKind;
 import dev.lockstep.cluster.procedure.MediaVolumes;
 import dev.lockstep.cluster.report.VolumeStatus;
+import dev.lockstep.cluster.schedule.Target;
 import dev.lockstep.cluster.snapshot.SnapshotCalls;
 import dev.lockstep.cluster.volume.VolumeCalls.Demand;
 import dev.lockstep.colo.runtime.Task;
@@ -102,6 +103,10 @@ public final class ClusterRestore {
     boolean isRestored() {
         String guest = contents.guest() == null ? null : contents.guest().name();
         return disks().stream().allMatch(it -> settings.isMarked(it.name(), guest, true));
+    }
+
+    Optional<SavedSettings> savedSettings() {
+        return Optional.ofNullable(contents.saved());
     }
 
     /// Whether [#original] has left replicas to [#requestReplicas]; see [#joinSite].
@@ -195,6 +200,10 @@ public final class ClusterRestore {
         if (contents.policy() != null && (!exists || isAdded(name))) {
             settings.setPolicy(name, contents.policy());
         }
+        // A schedule could prune the snapshots of volumes that existed before.
+        if (overwritten(parts).isEmpty() && (!exists || isAdded(name))) {
+            settings.setSnapshotSchedule(Target.guest(name));
+        }
         complete(parts);
     }
 
@@ -241,11 +250,13 @@ public final class ClusterRestore {
         });
     }
 
-    /// Gives the new volumes their limits, which would have slowed the restore, and their remaining replicas.
+    /// Gives the new volumes their limits, which would have slowed the restore, their schedules and their remaining
+    /// replicas.
     private void complete(List<RestorePart> parts) throws IOException, InterruptedException {
         for (RestorePart part :
                 parts.stream().filter(it -> it.existing() == null).toList()) {
             settings.setLimits(part.disk(), part.volume());
+            settings.setSnapshotSchedule(Target.volume(part.volume()));
             if (sitePlan.isEmpty()) {
                 settings.setReplicas(part.volume(), writer.replicas(part));
             } else {

@@ -9,12 +9,14 @@ import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.cluster.guest.GuestPolicy;
 import dev.lockstep.cluster.guest.domain.Definition;
+import dev.lockstep.cluster.schedule.Target;
 import dev.lockstep.cluster.snapshot.record.SnapshotLimits;
 import java.io.IOException;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.stream.Collectors;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// What a backup holds beside its disks, as the attachment `cluster.json`. This is a stored format.
@@ -25,13 +27,15 @@ import org.jspecify.annotations.Nullable;
 /// @param snapshotLimits by the volume's name; empty in a backup of 0.2.0-beta4
 /// @param policy the guest's; null if it has none
 /// @param media the SHA-256 of each read-only volume, by its name; empty in a backup of 0.2.0-beta4
+/// @param saved null in a backup of 0.2.0-beta8 or earlier
 record Contents(
         Map<String, Integer> replicas,
         @Nullable Definition guest,
         Map<String, VolumeSettings> settings,
         Map<String, SnapshotLimits> snapshotLimits,
         @Nullable GuestPolicy policy,
-        Map<String, String> media) {
+        Map<String, String> media,
+        @Nullable SavedSettings saved) {
     private static final String NAME = "cluster.json";
 
     Contents {
@@ -42,6 +46,10 @@ record Contents(
     }
 
     static Contents of(Catalog catalog, List<VolumeRecord> volumes, @Nullable Definition guest) {
+        List<Target> subjects = Stream.concat(
+                        Stream.ofNullable(guest).map(it -> Target.guest(it.name())),
+                        volumes.stream().map(it -> Target.volume(it.name())))
+                .toList();
         return new Contents(
                 volumes.stream().collect(Collectors.toMap(VolumeRecord::name, VolumeRecord::replicas)),
                 guest,
@@ -53,14 +61,15 @@ record Contents(
                                 .orElse(null),
                 volumes.stream()
                         .filter(VolumeRecord::isReadOnly)
-                        .collect(Collectors.toMap(VolumeRecord::name, it -> Objects.requireNonNull(it.sha256()))));
+                        .collect(Collectors.toMap(VolumeRecord::name, it -> Objects.requireNonNull(it.sha256()))),
+                SavedSettings.of(catalog, subjects));
     }
 
     /// Reads the attachments of any backup, also of one that no cluster has taken.
     static Contents of(Map<String, byte[]> attachments) throws IOException {
         byte[] json = attachments.get(NAME);
         return json == null
-                ? new Contents(Map.of(), null, Map.of(), Map.of(), null, Map.of())
+                ? new Contents(Map.of(), null, Map.of(), Map.of(), null, Map.of(), null)
                 : RecordJson.parse(new String(json, UTF_8), Contents.class);
     }
 

@@ -8,6 +8,9 @@ import dev.lockstep.cluster.guest.GuestCalls;
 import dev.lockstep.cluster.guest.GuestPolicy;
 import dev.lockstep.cluster.guest.GuestStatus;
 import dev.lockstep.cluster.report.VolumeStatus;
+import dev.lockstep.cluster.schedule.Schedule;
+import dev.lockstep.cluster.schedule.ScheduleStatus;
+import dev.lockstep.cluster.schedule.Target;
 import dev.lockstep.cluster.snapshot.SnapshotCalls;
 import dev.lockstep.cluster.snapshot.record.SnapshotLimits;
 import dev.lockstep.cluster.volume.VolumeCalls;
@@ -16,6 +19,7 @@ import dev.lockstep.qmp.ErrorClass;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.util.List;
+import java.util.Optional;
 import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
@@ -121,13 +125,21 @@ record SettingsRestore(
         }
     }
 
-    /// A cluster with hosts of an earlier release may reject a setting, which must not cost the restored data.
-    private void restoreSetting(String command, Task.Work<?> change) throws InterruptedException {
-        try {
-            var _ = change.run();
-        } catch (IOException e) {
-            progress.accept(
-                    "a setting is not restored: %s. Run `lockstep %s` later".formatted(e.getMessage(), command));
+    /// Restores the schedule of snapshots of a new volume or guest that has its former name.
+    void setSnapshotSchedule(Target target) throws InterruptedException {
+        SavedSettings saved = contents.saved();
+        Optional<SavedSettings.Change> change =
+                saved == null ? Optional.empty() : saved.snapshotSchedule(client, target, schedules(cluster));
+        if (change.isPresent()) {
+            change.get().apply(progress);
         }
+    }
+
+    static List<Schedule> schedules(ClusterStatus cluster) {
+        return cluster.schedules().stream().map(ScheduleStatus::schedule).toList();
+    }
+
+    private void restoreSetting(String command, Task.Work<?> change) throws InterruptedException {
+        new SavedSettings.Change(command, change).apply(progress);
     }
 }

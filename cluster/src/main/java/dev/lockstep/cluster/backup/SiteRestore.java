@@ -2,25 +2,35 @@ package dev.lockstep.cluster.backup;
 
 import dev.lockstep.backup.EncryptionKey;
 import dev.lockstep.backup.Interruption;
+import dev.lockstep.backup.Location;
 import dev.lockstep.backup.Manifest;
 import dev.lockstep.backup.Repository;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.text.Sizes;
 import dev.lockstep.cluster.ClusterClient;
+import dev.lockstep.cluster.ClusterStatus;
 import dev.lockstep.cluster.backup.SiteSelection.Item;
 import dev.lockstep.cluster.call.Network;
 import dev.lockstep.cluster.report.VolumeStatus;
+import dev.lockstep.cluster.schedule.Schedule;
+import dev.lockstep.cluster.schedule.Target;
 import dev.lockstep.cluster.volume.VolumeCalls.Demand;
 import dev.lockstep.colo.runtime.Deadline;
 import dev.lockstep.colo.runtime.Task;
+import dev.lockstep.qmp.ErrorClass;
+import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
+import java.nio.file.Path;
 import java.time.Duration;
+import java.util.ArrayList;
 import java.util.Collections;
 import java.util.Comparator;
 import java.util.List;
 import java.util.Map;
+import java.util.NavigableMap;
 import java.util.Queue;
 import java.util.Set;
+import java.util.TreeSet;
 import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.ConcurrentSkipListMap;
 import java.util.concurrent.ConcurrentSkipListSet;
@@ -55,6 +65,13 @@ public final class SiteRestore {
     /// The volumes that each item has to create. An item that an earlier command has restored has no entry.
     private final Map<Item, List<Demand>> pending = new ConcurrentSkipListMap<>(Comparator.comparing(Item::label));
 
+    /// The settings in each item's backup, oldest first.
+    private final NavigableMap<Item, SavedSettings> settings = new ConcurrentSkipListMap<>(
+            Comparator.comparing((Item it) -> it.backup().instant()).thenComparing(Item::label));
+
+    /// The cluster's schedules before the restore.
+    private List<Schedule> schedules = List.of();
+
     /// @param driveClass see [ClusterRestore#setDriveClass]
     /// @param report receives the plan, the progress and the result, on several threads
     public SiteRestore(
@@ -72,6 +89,53 @@ public final class SiteRestore {
 
     /// Restores what is missing, and returns the cause of each failure by its repository, such as `guests/vm1`.
     public Map<String, String> run(SiteSelection selection) throws IOException, InterruptedException {
+        int total = reportPlan(selection);
+        Map<String, Integer> replicas = checkSpace();
+        if (failures.size() < total) {
+            recordMissing(selection.location());
+        }
+        if (!pending.isEmpty()) {
+            for (SavedSettings.Change change : reportSettings()) {
+                change.apply(report);
+            }
+        }
+        copy(replicas);
+        if (failures.isEmpty() && !pending.isEmpty()) {
+            // A volume that the operator has deleted meanwhile has not become complete.
+            pending.clear();
+            recordMissing(selection.location());
+        }
+        report.accept("%d of %d guests and volumes are restored".formatted(total - failures.size(), total));
+        reportBackupSchedules();
+        return failures;
+    }
+
+    /// Reports the plan of [#run], and returns the failures that it foresees. It changes nothing.
+    public Map<String, String> dryRun(SiteSelection selection) throws IOException, InterruptedException {
+        int _ = reportPlan(selection);
+        var _ = checkSpace();
+        if (!pending.isEmpty()) {
+            var _ = reportSettings();
+        }
+        reportBackupSchedules();
+        report.accept("nothing is changed, because this is a dry run");
+        return failures;
+    }
+
+    /// Ends the status's report on the restore of a location, and keeps what has been restored.
+    public static void cancel(ClusterClient client, String location) throws IOException, InterruptedException {
+        var _ = client.call(BackupCalls.CANCEL_SITE_RESTORE, new BackupCalls.CancelRestore(recordedName(location)));
+    }
+
+    /// Returns a name of a location that is the same in every working directory.
+    private static String recordedName(String location) {
+        return Location.isS3(location)
+                ? location.replaceFirst("/+$", "")
+                : Path.of(location).toAbsolutePath().normalize().toString();
+    }
+
+    /// Returns the number of guests and volumes in the plan.
+    private int reportPlan(SiteSelection selection) throws IOException, InterruptedException {
         // A service of an earlier release could not record the work, and rejects this.
         var _ = client.call(BackupCalls.MARK_RESTORED, new BackupCalls.MarkRestored(List.of(), "", false));
         Deadline deadline = Deadline.after(CLEAN_UP_TIMEOUT);
@@ -79,15 +143,72 @@ public final class SiteRestore {
                 && deadline.pause(Duration.ofSeconds(1))) {
             report.accept("waiting for the volumes that an earlier command was creating");
         }
-        List<Item> items = selection.choose(client.status(), failures, report);
+        ClusterStatus cluster = client.status();
+        schedules = SettingsRestore.schedules(cluster);
+        List<Item> items = selection.choose(cluster, failures, report);
         int total = items.size() + failures.size();
         failures.forEach((label, cause) -> report.accept("%s: failed: %s".formatted(label, cause)));
         Set<String> plan = new ConcurrentSkipListSet<>();
         forEach(items, (item, repository) -> plan.add(plan(item, repository)));
         plan.forEach(report);
-        copy(checkSpace());
-        report.accept("%d of %d guests and volumes are restored".formatted(total - failures.size(), total));
-        return failures;
+        return total;
+    }
+
+    /// Records what the cluster lacks. A failure does not count if the cluster has a guest or volume of that name.
+    private void recordMissing(Location location) throws IOException, InterruptedException {
+        ClusterStatus cluster = client.status();
+        Set<String> missing = new TreeSet<>(failures.keySet());
+        cluster.volumes().forEach(it -> missing.remove(Destination.path(Target.volume(it.name()))));
+        cluster.guests().forEach(it -> missing.remove(Destination.path(Target.guest(it.name()))));
+        pending.keySet().forEach(it -> missing.add(it.label()));
+        try {
+            var _ = client.call(
+                    BackupCalls.RECORD_SITE_RESTORE,
+                    new SiteRestoreRecord(recordedName(location.toString()), List.copyOf(missing)));
+        } catch (QmpException e) {
+            if (e.errorClass() != ErrorClass.COMMAND_NOT_FOUND) {
+                throw e;
+            }
+            report.accept(
+                    "warning: this host's service runs an earlier release, so the status will not report an interruption");
+        }
+    }
+
+    /// Reports the settings of the whole cluster in the newest backup, and returns those to restore. They could prune
+    /// the snapshots of other volumes or end their scrubs, so a cluster with such volumes keeps its own.
+    private List<SavedSettings.Change> reportSettings() throws IOException, InterruptedException {
+        if (settings.isEmpty()) {
+            report.accept(
+                    "warning: these backups of an earlier release have neither snapshot schedules nor the cluster's settings; run `lockstep snapshot schedule set` and `lockstep cluster set` if you had any");
+            return List.of();
+        }
+        SavedSettings newest = settings.lastEntry().getValue();
+        ClusterStatus cluster = client.status();
+        List<SavedSettings.Change> changes = new ArrayList<>();
+        newest.clusterSettings(client).ifPresent(changes::add);
+        newest.snapshotSchedule(client, Target.ALL, schedules).ifPresent(changes::add);
+        boolean isNew = cluster.volumes().stream().allMatch(it -> it.restored() != null || it.sha256() != null);
+        for (SavedSettings.Change change : changes) {
+            report.accept(
+                    isNew
+                            ? "settings: to restore with `lockstep %s`".formatted(change.command())
+                            : "warning: a setting is left out, because it would affect the cluster's other volumes; to restore it, run `lockstep %s`"
+                                    .formatted(change.command()));
+        }
+        return isNew ? changes : List.of();
+    }
+
+    /// Backups are never scheduled by a restore, because a rehearsal must not write to the location of production.
+    private void reportBackupSchedules() {
+        List<Schedule> known = new ArrayList<>(schedules);
+        for (SavedSettings saved : settings.descendingMap().values()) {
+            for (Schedule schedule : saved.schedules()) {
+                saved.missingSchedule(Schedule.BACKUP, schedule.target(), known).ifPresent(it -> {
+                    known.add(it);
+                    report.accept("to resume the backups, run `lockstep %s`".formatted(it.command()));
+                });
+            }
+        }
     }
 
     /// Returns the item's line of the plan.
@@ -95,6 +216,7 @@ public final class SiteRestore {
         ClusterRestore restore = prepare(item, repository, Map.of(), _ -> {});
         String source = "backup %d of %s%s"
                 .formatted(item.backup().id(), item.backup().localTime(), SourceIds.label(item.backup()));
+        restore.savedSettings().ifPresent(it -> settings.put(item, it));
         if (restore.isRestored()) {
             requireComplete(item, repository);
             return "%s: already restored from %s".formatted(item.label(), source);
@@ -142,6 +264,10 @@ public final class SiteRestore {
                         .formatted(replicas.get(demand.name()), demand.replicas(), demand.name()));
             }
         }
+        long bytes = pending.keySet().stream().mapToLong(this::dataBytes).sum();
+        if (bytes > 0) {
+            report.accept("the cluster has space for the %s of data".formatted(Sizes.human(bytes)));
+        }
         return replicas;
     }
 
@@ -150,10 +276,6 @@ public final class SiteRestore {
         List<Item> items = pending.keySet().stream()
                 .sorted(Comparator.comparingLong(this::dataBytes).reversed())
                 .toList();
-        long bytes = items.stream().mapToLong(this::dataBytes).sum();
-        if (bytes > 0) {
-            report.accept("the cluster has space for the %s of data".formatted(Sizes.human(bytes)));
-        }
         AtomicInteger done = new AtomicInteger();
         Queue<Item> deferred = new ConcurrentLinkedQueue<>();
         forEach(items, (item, repository) -> {

@@ -8,6 +8,7 @@ import dev.lockstep.block.copy.Comparison;
 import dev.lockstep.block.copy.CopyOptions;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.raw.RawDevice;
+import dev.lockstep.cluster.schedule.Schedule;
 import dev.lockstep.cluster.schedule.ScheduledRun;
 import dev.lockstep.cluster.schedule.Scheduler;
 import dev.lockstep.cluster.snapshot.SnapshotHost;
@@ -27,17 +28,15 @@ import java.util.stream.Stream;
 /// Damage is a result, which [BackupHealth] keeps. A run fails, and is repeated, only if it could not check.
 record VerificationJob(SnapshotHost host, SnapshotService snapshots, Destinations destinations)
         implements Scheduler.Job {
-    /// The key of the setting with the bytes that are read from the repository per second; 0 for no limit.
-    static final String RATE = "verify-rate";
-
     private static final long RATE_DEFAULT = 32 << 20;
     private static final CopyOptions OPTIONS = CopyOptions.DEFAULT.withRequests(CopyOptions.REQUEST_BYTES_DEFAULT, 2);
 
     @Override
     public Instant run(ScheduledRun run) throws IOException, InterruptedException {
         try (Repository repository = destinations.of(run.schedule()).open(run.subject(), Repository.Access.READ);
-                ReadPacer pacer =
-                        new ReadPacer(() -> run.latestSchedule().number(RATE, RATE_DEFAULT), new ReadPacer.Budget())) {
+                ReadPacer pacer = new ReadPacer(
+                        () -> run.latestSchedule().number(Schedule.VERIFY_RATE, RATE_DEFAULT),
+                        new ReadPacer.Budget())) {
             repository.filterReads(pacer::limit);
             OwnBackups own =
                     OwnBackups.of(repository.manifest(), host.store().view().catalog(), run.subject());

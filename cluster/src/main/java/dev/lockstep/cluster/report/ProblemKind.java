@@ -52,6 +52,7 @@ public enum ProblemKind {
     MOUNT(Severity.WARNING),
     BACKUP_SCHEDULE(Severity.WARNING),
     SNAPSHOT_SCHEDULE(Severity.WARNING),
+    RESTORE(Severity.WARNING),
     ETCD_EXPOSED(Severity.NOTICE),
     REBALANCING(Severity.NOTICE),
     CHECKSUMS(Severity.NOTICE, "volume %s has unchecked data", "%d volumes have unchecked data"),

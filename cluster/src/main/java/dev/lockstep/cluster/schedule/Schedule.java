@@ -8,11 +8,13 @@ import java.time.Duration;
 import java.time.Instant;
 import java.time.LocalTime;
 import java.time.ZoneId;
+import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
+import java.util.function.BiConsumer;
 import java.util.function.Function;
 
 /// Recurring work on a target. A target has at most one schedule of each kind.
@@ -42,6 +44,13 @@ public record Schedule(String kind, Target target, long intervalSeconds, Keep ke
 
     /// The key of the setting with the seconds between two verifications; 0 for none.
     public static final String VERIFY_EVERY = "verify-every";
+
+    /// The key of the setting with the bytes per second that a verification reads; 0 for no limit.
+    public static final String VERIFY_RATE = "verify-rate";
+
+    // The keys of the settings that encrypt and compress backups.
+    public static final String ENCRYPT = "encrypt";
+    public static final String COMPRESS = "compress";
 
     private static final Duration VERIFY_EVERY_DEFAULT = Duration.ofDays(7);
 
@@ -102,6 +111,59 @@ public record Schedule(String kind, Target target, long intervalSeconds, Keep ke
     /// Whether the schedule may apply to the volume or guest with this ID.
     boolean admits(String subjectId) {
         return settings.getOrDefault(GUEST_UUID, subjectId).equals(subjectId);
+    }
+
+    /// Returns the arguments of the call that sets this schedule of snapshots.
+    public ScheduleCalls.SetSnapshots toSnapshotRequest() {
+        Retention kept = keep.retention();
+        ScheduleRequest request = new ScheduleRequest(
+                target.type() == Target.Type.VOLUME ? target.name() : null,
+                target.type() == Target.Type.GUEST ? target.name() : null,
+                intervalSeconds,
+                kept.last(),
+                kept.hourly(),
+                kept.daily(),
+                kept.weekly(),
+                kept.monthly(),
+                keep.zone(),
+                settings.get(AT));
+        return new ScheduleCalls.SetSnapshots(request, settings.containsKey(QUIESCE));
+    }
+
+    /// Returns the arguments of `lockstep` that set this schedule, with `FILE` for the key of backups.
+    public String command() {
+        List<String> words = new ArrayList<>(List.of(kind, "schedule", "set"));
+        words.add(
+                switch (target.type()) {
+                    case ALL -> "--all";
+                    case GUEST -> "--guest " + quoteIfNeeded(target.name());
+                    case VOLUME -> target.name();
+                });
+        words.add("--every %d --time-zone %s".formatted(intervalSeconds, keep.zone()));
+        Retention kept = keep.retention();
+        BiConsumer<String, Integer> addCount = (option, count) -> {
+            if (count > 0) {
+                words.add(option + " " + count);
+            }
+        };
+        addCount.accept("--keep-last", kept.last());
+        addCount.accept("--keep-hourly", kept.hourly());
+        addCount.accept("--keep-daily", kept.daily());
+        addCount.accept("--keep-weekly", kept.weekly());
+        addCount.accept("--keep-monthly", kept.monthly());
+        settings.forEach((key, value) -> {
+            switch (key) {
+                case AT, RATE, REPO, VERIFY_EVERY, VERIFY_RATE -> words.add("--" + key + " " + quoteIfNeeded(value));
+                case QUIESCE, COMPRESS -> words.add("--" + key);
+                case ENCRYPT -> words.add("--key-file FILE");
+                default -> {}
+            }
+        });
+        return String.join(" ", words);
+    }
+
+    private static String quoteIfNeeded(String word) {
+        return word.matches("[\\w./:-]+") ? word : Names.quote(word);
     }
 
     Cadence cadence() {

@@ -1,9 +1,12 @@
 package dev.lockstep.cluster.schedule;
 
+import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.CatalogStore;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Feature;
+import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.cluster.schedule.ScheduleIndex.Assignment;
 import dev.lockstep.cluster.volume.VolumeClaim;
 import dev.lockstep.colo.runtime.Time;
@@ -92,8 +95,7 @@ public final class ScheduleEditor {
         }
         if (schedule.settings().containsKey(Schedule.QUIESCE)
                 && schedule.target().type() == Target.Type.VOLUME
-                && VolumeClaim.holderOf(view.catalog(), schedule.target().name())
-                        .isEmpty()) {
+                && !mayBeMounted(view.catalog(), schedule.target().name())) {
             throw new IOException("--quiesce needs --guest or --all, or a mounted volume");
         }
         Feature.SCHEDULES.require(view);
@@ -104,6 +106,13 @@ public final class ScheduleEditor {
         if (type != Target.Type.ALL && index(view).tasks(schedule).isEmpty()) {
             throw new IOException("there is no such %s; see `lockstep %s list`".formatted(type, type));
         }
+    }
+
+    /// A restore sets a volume's schedule before the operator can mount it again.
+    private static boolean mayBeMounted(Catalog catalog, String name) {
+        VolumeRecord volume = catalog.volumes().get(name);
+        return VolumeClaim.holderOf(catalog, name).isPresent()
+                || (volume != null && VolumeSettings.of(catalog, volume).restored() != null);
     }
 
     /// Removes a schedule. A run that is under way is interrupted, unless the schedule for all continues it.

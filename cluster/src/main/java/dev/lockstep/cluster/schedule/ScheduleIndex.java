@@ -103,6 +103,11 @@ public final class ScheduleIndex {
                 .forEach(edit::delete);
     }
 
+    /// Returns the schedules of a kind.
+    public static Collection<Schedule> all(Catalog catalog, String kind) {
+        return catalog.records(SCHEDULES + kind + "/", Schedule.class).values();
+    }
+
     /// Returns the schedules that were set for a volume or a guest, by their keys.
     public static Map<String, Schedule> setFor(Catalog catalog, Target target) {
         Map<String, Schedule> schedules = catalog.records(SCHEDULES, Schedule.class);

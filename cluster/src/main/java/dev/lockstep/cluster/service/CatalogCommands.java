@@ -67,11 +67,7 @@ record CatalogCommands(LocalHost host) {
                     return edit;
                 })
                 .catalog();
-        return new AllSettings(
-                after.settings().replaceAfterSeconds(),
-                RebuildSettings.of(after).bytesPerSecond(),
-                RebalanceSettings.of(after),
-                ScrubSettings.of(after));
+        return AllSettings.of(after);
     }
 
     private Recovery recover(boolean force) throws IOException, InterruptedException {

@@ -3,6 +3,7 @@ package dev.lockstep.cluster.service;
 import dev.lockstep.cluster.ClusterCalls;
 import dev.lockstep.cluster.ClusterStatus;
 import dev.lockstep.cluster.advice.Note;
+import dev.lockstep.cluster.backup.SiteRestoreRecord;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;
@@ -60,6 +61,7 @@ record StatusCommands(
         Note fault = Optional.ofNullable(host.fault(view)).orElse(health.fault());
         List<Problem> further = new ArrayList<>(keys.problems(view));
         further.addAll(Rebalancer.problems(view));
+        further.addAll(SiteRestoreRecord.problems(view.catalog()));
         further.addAll(ClaimProblems.find(host.peers(), view.catalog(), reports.keySet()));
         // An alarm also blocks the remedy for the host's fault.
         Note ofEtcd = health.fault();

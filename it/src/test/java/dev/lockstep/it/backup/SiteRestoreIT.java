@@ -28,6 +28,7 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.time.Instant;
+import java.time.ZoneId;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
@@ -159,15 +160,29 @@ class SiteRestoreIT {
                     .client()
                     .call(VolumeCalls.SET, new VolumeCalls.Settings("data", null, 500L, null));
             addGuest(old);
+            run(old, "cluster set --replace-after 1800").expectSuccess();
             paste(old, environment, GUIDE.get("openssl rand") + "\n" + schedule).expectSuccess();
             awaitBackups(old);
         }
         try (TestCluster fresh = cluster("new")) {
             assertFails(paste(fresh, environment, restore.replace(" --key-file backup.key", "")), "pass --key-file");
+            assertContains(
+                    paste(fresh, environment, restore.strip() + " --dry-run")
+                            .expectSuccess()
+                            .output(),
+                    "guests/vm1: to restore from",
+                    "--replace-after 1800",
+                    "nothing is changed");
             assertEquals(Map.of(), volumes(fresh));
+            assertEquals(600, fresh.on("alpha").status().replaceAfterSeconds());
 
             String output = paste(fresh, environment, restore).expectSuccess().output();
-            assertEquals(shape(GUIDE.get("guests/vm1: to restore")), shape(output), output);
+            assertEquals(
+                    shape(GUIDE.get("guests/vm1: to restore").replace(GUIDE_DIRECTORY, location)),
+                    shape(output.replace(directory + "/repo", GUIDE_DIRECTORY)
+                            .replace("--time-zone " + ZoneId.systemDefault(), "--time-zone UTC")),
+                    output);
+            assertEquals(1800, fresh.on("alpha").status().replaceAfterSeconds());
             TestSnapshots bravo = TestSnapshots.on(fresh, "bravo");
             bravo.assertFilled("data", 4, 0);
             assertEquals(500, bravo.client().volume("data").limits().iops());
@@ -180,7 +195,9 @@ class SiteRestoreIT {
                             .map(GuestStatus::isStopped)
                             .toList());
 
-            paste(fresh, environment, schedule).expectSuccess();
+            String resume = output.replaceFirst("(?s).*to resume the backups, run `([^`]*)`.*", "$1");
+            paste(fresh, environment, export + "\n" + resume.replace("FILE", "backup.key"))
+                    .expectSuccess();
             awaitBackups(fresh);
             assertContains(
                     paste(fresh, environment, restore).expectSuccess().output(),
@@ -222,6 +239,7 @@ class SiteRestoreIT {
             String first = Files.readString(log).replaceFirst("(?s).*volumes/(v.): restored \\(1 of.*", "$1");
             TestSnapshots alpha = TestSnapshots.on(fresh, "alpha");
             alpha.fill(first, 99);
+            assertContains(alpha.client().status().attention().toString(), "has not restored volumes/v");
 
             assertContains(
                     run(fresh, RESTORE).expectSuccess().output(),
@@ -232,6 +250,37 @@ class SiteRestoreIT {
                 alpha.assertFilled(name, name.equals(first) ? 99 : names.indexOf(name) + 1, 20, 21, 22, 0);
             }
             fresh.awaitHealthy("alpha");
+        }
+    }
+
+    @Test
+    void an_encrypted_disk_becomes_a_volume_only_with_decrypt() throws Exception {
+        Files.writeString(directory.resolve("key"), "0123456789abcdef".repeat(4));
+        String secret = "--object secret,id=s,file=key";
+        String format = "-f qcow2 -o encrypt.format=luks,encrypt.key-secret=s,encrypt.iter-time=1";
+        Tool.runIn(
+                        directory,
+                        "img create %s %s disk.qcow2 1M"
+                                .formatted(secret, format)
+                                .split(" "))
+                .expectSuccess();
+        String serve =
+                "nbd -t -k @/nbd --monitor unix:@/mon %s --image-opts driver=qcow2,file.filename=@/disk.qcow2,encrypt.key-secret=s"
+                        .formatted(secret.replace("=key", "=@/key"));
+        try (Lockstep _ =
+                Lockstep.start(serve.replace("@", directory.toString()).split(" "))) {
+            Tool.runIn(
+                            directory,
+                            "backup run --repo repo --monitor unix:%s/mon --encrypt --key-file key"
+                                    .formatted(directory)
+                                    .split(" "))
+                    .expectSuccess();
+        }
+        try (TestCluster fresh = cluster("new")) {
+            String restore = "backup restore --repo @/repo --key-file @/key --volume db";
+            assertFails(run(fresh, restore), "as plain text. Pass --decrypt");
+            assertEquals(Map.of(), volumes(fresh));
+            run(fresh, restore + " --decrypt").expectSuccess();
         }
     }
 
@@ -271,6 +320,13 @@ class SiteRestoreIT {
                     volumes(fresh).keySet().stream().sorted().toList());
             alpha.assertFilled("good", 1, 2, 0);
             alpha.assertFilled("taken", 7, 8, 0);
+
+            assertContains(
+                    alpha.client().status().attention().toString(),
+                    "has not restored volumes/damaged, volumes/no-manifest;");
+            run(fresh, RESTORE + "/ --cancel").expectSuccess();
+            fresh.awaitHealthy("alpha");
+            assertFails(run(fresh, RESTORE + " --cancel"), "has no record");
 
             // A new volume does not inherit the record of a restored one with its name.
             alpha.client().delete("good");

@@ -10,6 +10,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.backup.Location;
 import dev.lockstep.backup.Repository;
 import dev.lockstep.block.Slow;
+import dev.lockstep.cluster.ClusterCalls;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.backup.BackupSearch;
 import dev.lockstep.cluster.backup.ClusterRestore;
@@ -17,10 +18,13 @@ import dev.lockstep.cluster.backup.SiteRestore;
 import dev.lockstep.cluster.backup.SiteSelection;
 import dev.lockstep.cluster.call.Connection;
 import dev.lockstep.cluster.guest.GuestCalls;
+import dev.lockstep.cluster.report.Problem;
+import dev.lockstep.cluster.report.ProblemKind;
 import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.schedule.Schedule;
 import dev.lockstep.cluster.schedule.ScheduleCalls;
 import dev.lockstep.cluster.schedule.ScheduleRequest;
+import dev.lockstep.cluster.schedule.ScheduleStatus;
 import dev.lockstep.cluster.schedule.Target;
 import dev.lockstep.cluster.simulation.Site;
 import dev.lockstep.cluster.volume.VolumeCalls;
@@ -37,6 +41,7 @@ import java.util.function.Consumer;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
+import org.junit.jupiter.params.provider.ValueSource;
 
 /// `backup restore --all` with guests.
 @Slow
@@ -85,11 +90,12 @@ class SiteRestoreTest {
         site.awaitHealthy();
     }
 
-    private static Map<String, String> restore(GuestSite site, ClusterClient client, Consumer<String> report)
+    private static Map<String, String> restore(
+            GuestSite site, ClusterClient client, Consumer<String> report, String... excluded)
             throws IOException, InterruptedException {
         Location location = Location.parse(site.site.shared().toString(), null);
         return new SiteRestore(client, site.charlie.network(), null, null, report)
-                .run(new SiteSelection(location, List.of(), null, null));
+                .run(new SiteSelection(location, List.of(excluded), null, null));
     }
 
     private static void assertRestored(GuestSite site, Set<String> volumes) throws IOException, InterruptedException {
@@ -118,6 +124,71 @@ class SiteRestoreTest {
                     .toList();
             assertTrue(early.containsAll(List.of("restoring vm1-vda", "restoring vm2-vda")), lines::toString);
             assertRestored(site, volumes);
+        });
+    }
+
+    private static List<Problem.Severity> restoreProblems(GuestSite site) throws IOException, InterruptedException {
+        return site.ask(ClusterClient::status).problems().stream()
+                .filter(it -> it.is(ProblemKind.RESTORE))
+                .map(Problem::severity)
+                .toList();
+    }
+
+    private static List<Schedule> snapshotSchedules(GuestSite site) throws IOException, InterruptedException {
+        return site.ask(ClusterClient::status).schedules().stream()
+                .map(ScheduleStatus::schedule)
+                .filter(it -> it.kind().equals(Schedule.SNAPSHOT))
+                .toList();
+    }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void schedules_and_settings_return_unless_they_would_affect_other_volumes(boolean hasOthers) throws IOException {
+        GuestSite.runEmpty(site -> {
+            site.createVolume("data");
+            addGuest(site, VM, "root");
+            for (ScheduleRequest request : List.of(
+                    new ScheduleRequest(null, null, 86_400, 0, 0, 7, 0, 0, "UTC"),
+                    new ScheduleRequest("data", null, 3600, 2, 3, 4, 5, 6, "Europe/Berlin", "02:30"),
+                    new ScheduleRequest(null, VM, 7200, 1, 0, 0, 0, 0, "UTC"))) {
+                site.call(
+                        ScheduleCalls.SET_SNAPSHOTS, new ScheduleCalls.SetSnapshots(request, request.guest() != null));
+            }
+            site.call(ClusterCalls.SET, new ClusterCalls.Settings(900L, 0L, 2L << 20, null, false, null));
+            List<Schedule> saved = snapshotSchedules(site);
+            GuestCopiesTest.schedule(site, new ScheduleRequest(null, null, 86_400, 9, 0, 0, 0, 0, "UTC"));
+            GuestCopiesTest.backUp(site);
+            site.call(ScheduleCalls.REMOVE, new ScheduleCalls.Selection(Schedule.BACKUP, null, null));
+            site.call(ScheduleCalls.REMOVE, new ScheduleCalls.Selection(Schedule.SNAPSHOT, null, null));
+            Time.sleep(Duration.ofSeconds(30));
+            deleteAll(site);
+            assertEquals(List.of(), snapshotSchedules(site));
+            // The operator's scrub rate must stay.
+            site.call(ClusterCalls.SET, new ClusterCalls.Settings(600L, 604_800L, 5L << 20, null, true, null));
+            if (hasOthers) {
+                site.createVolume("other");
+            }
+
+            List<String> lines = new ArrayList<>();
+            assertEquals(Map.of(), site.ask(client -> restore(site, client, lines::add)));
+            assertEquals(
+                    saved.stream()
+                            .filter(it -> !hasOthers || !it.target().equals(Target.ALL))
+                            .toList(),
+                    snapshotSchedules(site));
+            assertEquals(
+                    hasOthers
+                            ? new ClusterCalls.Settings(600L, 604_800L, 5L << 20, 0L, true, 600L)
+                            : new ClusterCalls.Settings(900L, 0L, 5L << 20, 0L, false, 600L),
+                    ClusterCalls.AllSettings.of(site.charlie.catalog()).toRequest());
+            for (String command : List.of(
+                    "cluster set --replace-after 900 --scrub-interval 0 --rebalance off`",
+                    "snapshot schedule set --all --every 86400 --time-zone UTC --keep-daily 7`")) {
+                assertTrue(lines.toString().contains(command), lines::toString);
+            }
+            assertEquals(List.of(Problem.Severity.NOTICE), restoreProblems(site));
+            GuestCopiesTest.schedule(site, new ScheduleRequest(null, null, 86_400, 9, 0, 0, 0, 0, "UTC"));
+            await(() -> restoreProblems(site).isEmpty());
         });
     }
 
@@ -150,6 +221,7 @@ class SiteRestoreTest {
             });
             Map<String, String> failures = restore(site, dying, _ -> {});
             assertTrue(failures.toString().contains("has ended"), failures::toString);
+            assertEquals(List.of(Problem.Severity.WARNING), restoreProblems(site));
             List<String> complete = site.charlie.catalog().volumes().values().stream()
                     .filter(it -> it.origin() == null)
                     .map(it -> it.id())
@@ -160,6 +232,7 @@ class SiteRestoreTest {
                     .map(VolumeStatus::id)
                     .toList()
                     .containsAll(complete));
+            assertEquals(List.of(Problem.Severity.NOTICE), restoreProblems(site));
             assertRestored(site, volumes);
         });
     }
@@ -211,6 +284,11 @@ class SiteRestoreTest {
             String warning = "warning: volumes/b is restored with guests/newest; .* restore it alone with --force";
             assertTrue(lines.stream().anyMatch(it -> it.matches(warning)), lines::toString);
             assertTrue(restoreAlone(site, "b", true).contains("volumes/b"));
+            assertEquals(List.of(Problem.Severity.WARNING), restoreProblems(site));
+            try (ClusterClient client = site.charlie.client()) {
+                SiteRestore.cancel(client, site.site.shared().toString());
+            }
+            await(() -> restoreProblems(site).isEmpty());
         });
     }
 
@@ -241,6 +319,8 @@ class SiteRestoreTest {
             assertNull(site.ask(it -> it.volume("db")).guest());
             assertEquals("new1", site.ask(it -> it.volume("root")).guest());
             assertEquals("new2", site.ask(it -> it.volume("spare")).guest());
+            assertEquals(List.of(Problem.Severity.WARNING), restoreProblems(site));
+            assertEquals(Map.of(), site.ask(client -> restore(site, client, _ -> {}, "guests/old1", "guests/old2")));
         });
     }
 
