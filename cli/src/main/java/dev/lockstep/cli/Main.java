@@ -97,7 +97,7 @@ public final class Main implements Callable<Integer> {
 
     /// The commands whose sockets are private under any umask.
     private static final List<String> PRIVATE_COMMANDS =
-            List.of("nbd", "daemon", STORAGE_DAEMON, "backup", "colo", "vm", "hub", "agent");
+            List.of("nbd", "daemon", STORAGE_DAEMON, "backup", "colo", "vm", "hub", "agent", "cluster");
 
     /// The commands that accept a server's command line in brackets.
     private static final List<String> BRACKET_COMMANDS = List.of("info", "copy");
