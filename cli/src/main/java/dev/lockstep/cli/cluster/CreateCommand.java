@@ -27,7 +27,9 @@ import picocli.CommandLine.Parameters;
         description = {
             "Create a replicated volume that every host serves.",
             "",
-            "An empty volume reads as zeroes, and is in sync at once. If the copy for --from fails or is interrupted, the volume is deleted."
+            "An empty volume reads as zeroes, and is in sync at once. If the copy for --from fails or is interrupted, the volume is deleted.",
+            "",
+            "Volumes are not encrypted, so --from rejects an encrypted image. Copy it as it is with -f raw, or decrypt it first with `img convert --decrypt`."
         },
         footer = {
             "",
