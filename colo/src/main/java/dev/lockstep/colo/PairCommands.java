@@ -184,7 +184,7 @@ public record PairCommands(Supplier<Side> side) {
                         this::switchover),
                 Command.action(
                         "colo-member-add",
-                        "Adds a member to the volume of this primary, which may be a running pair. Its disk will be overwritten.",
+                        "Adds a member to the volume of this primary, which may be a running pair. Its disk is filled if it is blank or a copy.",
                         AddMember.class,
                         this::addMember),
                 Command.action(

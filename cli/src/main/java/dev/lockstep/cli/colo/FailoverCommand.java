@@ -30,8 +30,8 @@ import picocli.CommandLine.Spec;
             "Without --force it is rejected if the secondary is outdated or inconsistent, restarted during a session, or is"
                     + " still connected to its primary.",
             "",
-            "In a new volume, run `colo promote` once on the node that has the data. The other disks are then overwritten."
-                    + " A blank disk overwrites data only with --force."
+            "In a new volume, run `colo promote` once on the node that has the data. Each other disk must be blank"
+                    + " or a copy of it. With --force, the disks of the nodes that are running are overwritten whatever they hold."
         },
         footer = {
             "",

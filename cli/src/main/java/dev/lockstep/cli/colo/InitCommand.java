@@ -409,7 +409,7 @@ final class InitCommand implements Callable<Integer> {
                      %6$s
                 3. Start the node on %2$s:
                      %6$s
-                4. Promote the node whose data you want to keep. Warning: this overwrites %15$s.
+                4. Promote the node whose data you want to keep. Each other disk must be blank, or a copy of it.
                      lockstep %12$s %7$s
 
                 %8$s
@@ -434,8 +434,7 @@ final class InitCommand implements Callable<Integer> {
                 first + 2,
                 vm ? "vm promote" : "colo promote",
                 vm && isService() ? serviceOfVm() : "",
-                isPair() ? "both" : "all",
-                isPair() ? "the other host's disk" : "the disks of the other hosts");
+                isPair() ? "both" : "all");
         if (holdsOnSilence()) {
             System.out.printf("""
                     If the secondary falls silent, writes wait until it is back or you run 'lockstep colo continue %s'.

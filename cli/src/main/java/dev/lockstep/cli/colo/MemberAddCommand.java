@@ -25,7 +25,7 @@ import picocli.CommandLine.Parameters;
             "Add a host that keeps a copy, and print its configuration file.",
             "",
             "The volume must be in sync mode and have an arbiter; it may be a running pair. When the new node has started,"
-                    + " the primary overwrites its disk. The other members need no restart and no change of their files.",
+                    + " the primary fills its disk, if that is blank or a copy; `colo resync --force` erases any other. The other members need no restart and no change of their files.",
             "",
             "The printed file is a copy of the selected node's, with the member lines replaced. Check its paths, and"
                     + " commands that name a host. With only --monitor, just the member lines are printed."
@@ -67,7 +67,7 @@ final class MemberAddCommand implements Callable<Integer> {
             System.err.printf(
                     isKnown
                             ? "%s: %s is a member, and its address is recorded. Run its node with this configuration.%n"
-                            : "%s: %s is a member. Give it this configuration, the key and a disk of at least the same size, which will be overwritten, and start its node.%n",
+                            : "%s: %s is a member. Give it this configuration, the key and a blank disk of at least the same size, and start its node.%n",
                     primary.name(),
                     added.name());
         }

@@ -43,7 +43,7 @@ final class PrimaryCommand implements Callable<Integer> {
             names = "--sync",
             paramLabel = "full|none",
             description = "full: copy this disk over the secondary's. none: you confirm that both disks are equal."
-                    + " If this disk is blank and the secondary's is not, both need --force."
+                    + " Unless the state files describe both disks, full needs --force if the secondary has data that this disk lacks."
                     + " Default: start only if the state files prove that they are.")
     private SyncMode sync = SyncMode.UNSPECIFIED;
 

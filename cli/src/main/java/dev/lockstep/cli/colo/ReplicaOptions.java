@@ -169,7 +169,7 @@ final class ReplicaOptions {
             names = "--force",
             description =
                     "Allow the next resync to overwrite the secondary's disk even if it has writes that the primary"
-                            + " lacks. Those writes are lost.")
+                            + " lacks, or is a new or replaced disk with data. That data is lost.")
     private boolean force;
 
     @Option(

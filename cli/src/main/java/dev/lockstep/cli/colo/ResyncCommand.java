@@ -63,7 +63,7 @@ final class ResyncCommand implements Callable<Integer> {
             names = "--force",
             description =
                     "Copy the whole disk, even over a secondary that was promoted or has newer data, which is then lost."
-                            + " Also needed if the secondary's disk was changed outside Lockstep, for example restored from a backup.")
+                            + " It also erases a new or replaced disk that is neither blank nor a copy.")
     private boolean force;
 
     @Option(

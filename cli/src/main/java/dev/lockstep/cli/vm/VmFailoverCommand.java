@@ -21,8 +21,8 @@ import picocli.CommandLine.Option;
                     + " continues from its last checkpoint. If there is no standby guest, the guest boots from the disks, which"
                     + " have every write that was replicated. To move the guest off a working primary, use `lockstep vm switchover`.",
             "",
-            "For a new pair, run `vm promote` once to make this host the first primary. This overwrites the other host's disks."
-                    + " A blank disk overwrites data only with --force."
+            "For a new pair, run `vm promote` once to make this host the first primary. The other host's disks"
+                    + " must be blank or copies. With --force, they are overwritten whatever they hold, if its node is running."
         },
         footer = {"", "Example:", "  lockstep vm failover vm1"})
 final class VmFailoverCommand implements Callable<Integer> {

@@ -15,7 +15,6 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.memory.NullDevice;
-import dev.lockstep.block.open.BlankCheck;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Opened;
 import dev.lockstep.block.open.Options;
@@ -24,6 +23,7 @@ import dev.lockstep.colo.Disks.Disk;
 import dev.lockstep.colo.SecondaryOptions.Buffers;
 import dev.lockstep.colo.protocol.LinkProtocol;
 import dev.lockstep.control.Daemon;
+import dev.lockstep.image.BaseRule;
 import dev.lockstep.image.Drivers;
 import dev.lockstep.image.OpenImage;
 import dev.lockstep.image.switches.NamedImage;
@@ -41,7 +41,6 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
-import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.BiFunction;
@@ -229,8 +228,11 @@ public final class PairNodes implements AutoCloseable {
         return node;
     }
 
-    private Node openDisk(Disk file, String name, boolean warns) throws BlockException {
+    private Node openDisk(Disk file, String name, boolean isStart) throws BlockException {
         NamedImage.check(file.tree(), Use.REPLICATE);
+        if (isStart) {
+            BaseRule.check(file.tree(), List.of());
+        }
         // A format's file may be longer than it needs, so a write could make a truncated one look complete.
         AtomicBoolean isRaw = new AtomicBoolean();
         Opened opened =
@@ -238,7 +240,7 @@ public final class PairNodes implements AutoCloseable {
                         () -> isRedundant && isRaw.get(),
                         () -> Drivers.all()
                                 .open(graph, file.tree().with("node-name", name), Inherited.NOTHING.withUnmap(true)))));
-        if (warns) {
+        if (isStart) {
             OpenImage.warnOfGuesses(opened);
         }
         Node root = opened.root();
@@ -313,12 +315,9 @@ public final class PairNodes implements AutoCloseable {
         return new Disks(parts.stream().map(Part::disk).toList()).mostPrivateFile();
     }
 
-    /// Returns the names of the disks that [BlankCheck#isBlank] accepts.
-    public Set<String> blankDisks(boolean needsProof) {
-        return parts().stream()
-                .filter(part -> BlankCheck.isBlank(part.edge(), needsProof))
-                .map(part -> part.disk().name())
-                .collect(Collectors.toSet());
+    /// Whether a disk's image has a backing file.
+    public boolean isOverlay(Part part) {
+        return target(part.edge()).children().containsKey("backing");
     }
 
     /// Returns the disks in order.

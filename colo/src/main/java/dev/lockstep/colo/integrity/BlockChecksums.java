@@ -83,6 +83,13 @@ public final class BlockChecksums implements BlockDevice {
         return List.copyOf(differing);
     }
 
+    /// Returns the checksums of the blocks that begin at index 0. The last one may be partial.
+    public static byte[] compute(ByteBuffer blocks) {
+        ByteBuffer checksums = ByteBuffer.allocate(Math.ceilDiv(blocks.limit(), BLOCK_BYTES) * CHECKSUM_BYTES);
+        compute(blocks, checksums);
+        return checksums.array();
+    }
+
     /// Appends the checksums of the blocks that begin at index 0. The last one may be partial.
     static void compute(ByteBuffer blocks, ByteBuffer checksums) {
         MessageDigest digest = Digests.sha256();

@@ -15,6 +15,7 @@ import java.util.Collection;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
+import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.function.ToLongFunction;
 import org.jspecify.annotations.Nullable;
@@ -44,8 +45,11 @@ public final class PeerConnection implements MemberAddresses, AutoCloseable {
         /// secondary grows first, so another program has grown this disk, and may have modified it too.
         void markOutOfSync(String disk, long offset) throws IOException;
 
-        /// Returns why a blank disk of this node may not overwrite the disk of a pair's peer.
-        Optional<String> blankObstacle(Message.Known peer);
+        /// Returns the names of this node's unproven disks.
+        Set<String> unprovenDisks();
+
+        /// Returns whether a disk of this node has all the data of the peer's. It may block for hours.
+        boolean hasAllDataOf(String disk, LinkProtocol.PieceReader peer) throws IOException, InterruptedException;
     }
 
     private final Duration ioTimeout;
@@ -166,6 +170,17 @@ public final class PeerConnection implements MemberAddresses, AutoCloseable {
             }
         }
         return fitting;
+    }
+
+    /// Lets the next resync overwrite the disks of each peer that answers now, unless it restarts first.
+    public void giveUpData() throws InterruptedException {
+        for (PeerLink link : links.values()) {
+            try {
+                link.giveUpData();
+            } catch (IOException _) {
+                // The operator's consent does not cover a disk that nobody has seen.
+            }
+        }
     }
 
     /// Has members zero the range that a disk is to gain, while the clients are served.

@@ -2,7 +2,9 @@ package dev.lockstep.colo.link;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.colo.machine.DiskContent;
 import dev.lockstep.colo.machine.Message;
+import dev.lockstep.colo.machine.core.FillRule;
 import dev.lockstep.colo.protocol.LinkProtocol;
 import dev.lockstep.qmp.ErrorClass;
 import dev.lockstep.qmp.Json;
@@ -12,8 +14,10 @@ import java.io.IOException;
 import java.net.SocketTimeoutException;
 import java.time.Duration;
 import java.util.HashMap;
+import java.util.HashSet;
 import java.util.Map;
-import java.util.Optional;
+import java.util.Set;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicReference;
@@ -32,6 +36,9 @@ final class PeerLink implements AutoCloseable {
     /// The peer opens three connections before it replies.
     private static final Duration PREPARE_TIMEOUT = CONNECT_TIMEOUT.multipliedBy(3);
 
+    /// A primary that is starting repeats its query at once while the peer checks its disks.
+    private static final Duration CHECK_PAUSE = Duration.ofMillis(500);
+
     private static final long GROW_POLL_NANOS = TimeUnit.MILLISECONDS.toNanos(20);
 
     private final Peer peer;
@@ -48,6 +55,9 @@ final class PeerLink implements AutoCloseable {
 
     /// This node's size of each disk that was larger on the peer at the last query before a join.
     private volatile Map<String, Long> largerOnPeer = Map.of();
+
+    /// The last comparison since the last session; null if there is none.
+    private final AtomicReference<@Nullable PeerComparison> comparison = new AtomicReference<>();
 
     private volatile @Nullable QmpClient client;
     private volatile boolean closed;
@@ -74,10 +84,13 @@ final class PeerLink implements AutoCloseable {
             case Message.TakeOver takeOver -> takeOver(takeOver);
             case Message.Grow(String disk, long bytes) -> grow(disk, bytes);
             case Message.Join _ when heartbeat.get() == null -> throw new IOException(REPLACED);
+            case Message.Join join -> {
+                shrink(join);
+                Message.Reply joined = LinkProtocol.decodeReply(join, execute(LinkProtocol.encode(join)));
+                replaceComparison(null);
+                return joined;
+            }
             default -> {
-                if (request instanceof Message.Join join) {
-                    shrink(join);
-                }
                 return LinkProtocol.decodeReply(request, execute(LinkProtocol.encode(request)));
             }
         }
@@ -96,21 +109,16 @@ final class PeerLink implements AutoCloseable {
                             .formatted(peer.monitor(), theirs.name(), ours.name()));
         }
         Message.Known known = (Message.Known) LinkProtocol.decodeReply(query, value);
-        if (host.blankObstacle(known).isPresent() && value instanceof ObjectNode reply && !reply.has("blank")) {
-            try {
-                // The peer has not examined its disks, which may be blank too.
-                JsonNode examined = executeOptional(new LinkProtocol.Call(LinkProtocol.QUERY_BLANK, Json.object()));
-                known = (Message.Known) LinkProtocol.decodeReply(query, reply.setAll((ObjectNode) examined));
-            } catch (SocketTimeoutException _) {
-                // The peer's drive is slow. The first answer counts, because a silent peer allows a claim of the role.
+        if (query.source().isPresent() && !FillRule.allows(query.source().get(), known)) {
+            DiskContent found = examine(query.source().get(), known, value);
+            known = (Message.Known)
+                    LinkProtocol.decodeReply(query, LinkProtocol.withContent((ObjectNode) value, found));
+            if (!FillRule.allows(query.source().get(), known)) {
+                // No join follows, and a peer that may not be overwritten keeps its size.
+                return known;
             }
         }
         if (query.joining()) {
-            Optional<String> obstacle = host.blankObstacle(known);
-            if (obstacle.isPresent() && !ours.disks().equals(theirs.disks())) {
-                // A peer that may not be overwritten keeps its size.
-                throw new QmpException(obstacle.get());
-            }
             requireSizes(ours.disks(), theirs.disks(), value.path("shrinks").asBoolean());
             if (!isConnectedAhead()) {
                 openHeartbeat();
@@ -118,6 +126,42 @@ final class PeerLink implements AutoCloseable {
             host.merge(known);
         }
         return known;
+    }
+
+    /// Begins or continues the comparison of the disks that are unproven on either node, and returns its result so far.
+    private DiskContent examine(DiskContent source, Message.Known known, JsonNode reply)
+            throws IOException, InterruptedException {
+        PeerComparison current = comparison.get();
+        if (current == null || !current.appliesTo(known)) {
+            if (known.content() == DiskContent.CHECKING) {
+                LockSupport.parkNanos(CHECK_PAUSE.toNanos());
+                return DiskContent.CHECKING;
+            }
+            Set<String> disks = new HashSet<>(source == DiskContent.OWN ? Set.of() : host.unprovenDisks());
+            if (known.content() == DiskContent.DATA) {
+                disks.addAll(LinkProtocol.unprovenDisks(reply));
+            }
+            current = PeerComparison.start(
+                    known,
+                    disks,
+                    host,
+                    (disk, from, end) -> LinkProtocol.piece(execute(LinkProtocol.queryPiece(disk, from, end))));
+            replaceComparison(current);
+        }
+        return current.await();
+    }
+
+    /// Counts the disks of the peer's present process as expendable.
+    void giveUpData() throws IOException, InterruptedException {
+        Message.Known known = (Message.Known) query(Message.Query.RECORD_ONLY);
+        replaceComparison(new PeerComparison(known, CompletableFuture.completedFuture(DiskContent.EXPENDABLE)));
+    }
+
+    private void replaceComparison(@Nullable PeerComparison next) {
+        PeerComparison former = comparison.getAndSet(next);
+        if (former != null) {
+            former.cancel();
+        }
     }
 
     private void openHeartbeat() throws IOException, InterruptedException {

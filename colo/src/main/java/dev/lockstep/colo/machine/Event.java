@@ -56,6 +56,9 @@ public sealed interface Event {
     /// Primary: the last grant, as it was read from the arbiter.
     record GrantRead(Claim.Grant grant) implements Event {}
 
+    /// The node has read its unproven disks up to their first data.
+    record Checked(DiskContent content) implements Event {}
+
     /// The heartbeat's connection broke.
     ///
     /// @param session the heartbeat's session; empty for the node's only one

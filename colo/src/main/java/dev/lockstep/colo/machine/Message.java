@@ -21,12 +21,19 @@ public sealed interface Message {
     /// Asks for a secondary's record, answered by [Known].
     ///
     /// @param joining whether a [Join] is to follow, so that the link first checks sizes and addresses
-    record Query(boolean joining) implements Request {
-        /// The query that precedes a [Join].
-        public static final Query BEFORE_JOIN = new Query(true);
+    /// @param source the content of the sender's disks, if its link is to compare them with the peer's where the
+    ///     `FillRule` requires that. It is not sent
+    record Query(boolean joining, Optional<DiskContent> source) implements Request {
+        /// The query that precedes a forced [Join].
+        public static final Query BEFORE_JOIN = new Query(true, Optional.empty());
 
         /// The query of role negotiation.
-        public static final Query RECORD_ONLY = new Query(false);
+        public static final Query RECORD_ONLY = new Query(false, Optional.empty());
+
+        /// Returns this query with a comparison.
+        public Query comparing(DiskContent content) {
+            return new Query(joining, Optional.of(content));
+        }
     }
 
     /// A secondary's record.
@@ -50,6 +57,11 @@ public sealed interface Message {
         public Known with(Optional<Diverged> bitmap) {
             return new Known(record, incarnation, allowOverwrite, sameDisk, bitmap, details, view);
         }
+
+        /// Returns what the secondary's disks hold.
+        public DiskContent content() {
+            return details.map(Details::content).orElse(DiskContent.OWN);
+        }
     }
 
     /// The part of [Known] that a member adds.
@@ -70,7 +82,7 @@ public sealed interface Message {
     ///     therefore hand over to it
     /// @param upToDate whether the secondary's disk has every write that was acknowledged in its last session
     /// @param stamp its last [Stamp], or 0 if it has none; empty if its release has no stamps
-    /// @param blankDisks the names of its blank disks; empty if it has not examined them, or has written since
+    /// @param content what its disks hold. The link of the asking node puts the result of a comparison here
     record Details(
             ModeChoice mode,
             long heartbeatTimeoutNanos,
@@ -78,7 +90,7 @@ public sealed interface Message {
             boolean wantsRole,
             boolean upToDate,
             OptionalLong stamp,
-            Optional<Set<String>> blankDisks) {}
+            DiskContent content) {}
 
     /// Begins a session, answered by [Joined].
     ///

@@ -18,8 +18,8 @@ public interface ReplicaState {
     /// Returns what an operator can do; empty if the node needs no operator, or its error says what to do.
     Optional<Advice> advice();
 
-    /// Returns why a blank disk of this node may not overwrite the disk of a pair's peer.
-    Optional<String> blankObstacle(Message.Known known);
+    /// Returns what is known about the data on this node's disks.
+    DiskContent content();
 
     Settings settings();
 

@@ -1,7 +1,6 @@
 package dev.lockstep.colo.machine;
 
 import java.util.Optional;
-import java.util.Set;
 
 /// What a node finds on stable storage when it starts.
 ///
@@ -16,8 +15,6 @@ import java.util.Set;
 /// @param id identifies the node for the life of its state file
 /// @param leaseNanos see [Action.Store]; 0 if the release that stored the record did not store it
 /// @param grown whether another program has grown the disk, and may have modified it too
-/// @param blankDisks the names of the disks that hold only zeroes; empty if the disks were not examined, because
-///     the record describes them
 /// @hidden
 public record StoredState(
         Optional<DurableRecord> record,
@@ -32,7 +29,7 @@ public record StoredState(
         Optional<Nonce> id,
         long leaseNanos,
         boolean grown,
-        Optional<Set<String>> blankDisks) {
+        DiskContent content) {
     /// Creates the state of a pair's node that has stored nothing besides its record and its bitmap.
     public StoredState(Optional<DurableRecord> record, DiskIdentity disk, Optional<Nonce> lastSynced) {
         this(
@@ -48,7 +45,7 @@ public record StoredState(
                 Optional.empty(),
                 0,
                 false,
-                Optional.empty());
+                DiskContent.OWN);
     }
 
     /// Returns the state of a known disk that has no write-intent bitmap.

@@ -17,6 +17,7 @@ import dev.lockstep.colo.integrity.NodeChecksums;
 import dev.lockstep.colo.link.Peer;
 import dev.lockstep.colo.link.PeerConnection;
 import dev.lockstep.colo.machine.Action;
+import dev.lockstep.colo.machine.DiskContent;
 import dev.lockstep.colo.machine.DiskIdentity;
 import dev.lockstep.colo.machine.DiskState;
 import dev.lockstep.colo.machine.Event;
@@ -38,6 +39,7 @@ import java.io.Closeable;
 import java.io.IOException;
 import java.util.List;
 import java.util.Optional;
+import java.util.Set;
 import java.util.concurrent.CountDownLatch;
 import java.util.stream.Collectors;
 import org.jspecify.annotations.Nullable;
@@ -57,6 +59,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
     private final WatchedDisk watch;
     private final PeerConnection peer;
     private final NodeReporter reporter;
+    final UnprovenDisks unproven;
     private final NodeExports exports;
     private final @Nullable Fence fence;
     private final Actor actor;
@@ -136,7 +139,8 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         path = openPath();
         resources.add(this);
         checksums.start();
-        Step first = NodeStart.firstStep(options, stateFile, nodes, path, checksums, hosting);
+        unproven = resources.add(new UnprovenDisks(nodes, stateFile, hosting != null));
+        Step first = NodeStart.firstStep(options, stateFile, unproven.contentAtStart(), path, checksums, hosting);
         if (first.node().membership().isEmpty() || stateFile.diskIdentity() == DiskIdentity.CHANGED) {
             journal.distrustImage(stateFile.isDamaged());
         }
@@ -145,6 +149,9 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         actor = new Actor(options.name, first, this, options.arbiter, this);
         journal.start(checksums, upkeep::checkShared);
         journal.reportTo(actor::post);
+        if (first.node().content() == DiskContent.CHECKING) {
+            unproven.whenChecked(content -> actor.post(new Event.Checked(content)));
+        }
         serve(first.node());
     }
 
@@ -356,6 +363,9 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         }
         watch.checkTimeouts();
         damage.update(actor.node());
+        if (actor.node().content() != DiskContent.CHECKING) {
+            unproven.cancel();
+        }
         journal.tick(this::otherMembers);
         upkeep.tick(actor.node());
     }
@@ -498,8 +508,13 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
     }
 
     @Override
-    public Optional<String> blankObstacle(Message.Known known) {
-        return actor.node().blankObstacle(known);
+    public Set<String> unprovenDisks() {
+        return unproven.names();
+    }
+
+    @Override
+    public boolean hasAllDataOf(String disk, LinkProtocol.PieceReader reader) throws IOException, InterruptedException {
+        return unproven.hasAllDataOf(disk, reader);
     }
 
     @Override

@@ -55,17 +55,28 @@ record NodeResize(NodeOptions options, NodeExecutor executor, PairNodes nodes) {
         return nodes.part(disk).edge().size();
     }
 
-    /// Precedes a promotion. A blank disk of a new node takes the size of the smallest peer that cannot grow.
+    /// Precedes a promotion. A blank disk of a new node takes the size of the smallest peer that cannot grow. A forced
+    /// first promotion gives up the data of the peers.
     ///
     /// @throws QmpException if a disk with data does not fit on a peer, unless the promotion is forced
     void fitToPeers(boolean force) throws IOException, InterruptedException {
         if (executor.actor().node().record().isPresent() || !executor.allowsSurplus()) {
             return;
         }
+        if (force) {
+            executor.peer().giveUpData();
+        }
         for (PairNodes.Part part : nodes.parts()) {
             String disk = part.disk().name();
             long bytes = executor.peer().fittingSize(disk, part.edge().size());
             if (bytes < part.edge().size() && BlankCheck.isBlank(part.edge(), /* needsProof= */ false)) {
+                // A later resize zeroes the range that the disk loses here.
+                new BlankCheck(force, "--force")
+                        .requireZeroes(
+                                part.edge(),
+                                part.disk().image(),
+                                bytes,
+                                part.edge().size());
                 Message.Reply _ = executor.actor().call(new Message.Grow(disk, bytes));
             } else if (bytes < part.edge().size() && !force) {
                 throw new QmpException(("%s has data and a size of %d bytes, but a peer's disk has only %d and cannot"
@@ -104,7 +115,8 @@ record NodeResize(NodeOptions options, NodeExecutor executor, PairNodes nodes) {
         }
         long _ = part.edge().remeasure();
         if (part.capacity() >= bytes) {
-            return nodes.surplus.zeroStep(disk, bytes);
+            // A protected disk is zeroed by the resize itself, which follows a primary's comparison or consent.
+            return executor.actor().node().content().isProtected() || nodes.surplus.zeroStep(disk, bytes);
         } else if (part.isDevice()) {
             throw new QmpException("%s is a device of %d bytes; extend it to at least %d bytes first"
                     .formatted(image, part.capacity(), bytes));

@@ -3,10 +3,9 @@ package dev.lockstep.colo.node;
 import dev.lockstep.colo.actor.Actor;
 import dev.lockstep.colo.actor.PeerProbe;
 import dev.lockstep.colo.arbiter.Fence;
-import dev.lockstep.colo.disk.PairNodes;
 import dev.lockstep.colo.integrity.NodeChecksums;
 import dev.lockstep.colo.link.Peer;
-import dev.lockstep.colo.machine.DiskIdentity;
+import dev.lockstep.colo.machine.DiskContent;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.StartDecision;
@@ -42,7 +41,7 @@ final class NodeStart {
     static Step firstStep(
             NodeOptions options,
             StateFile stateFile,
-            PairNodes nodes,
+            DiskContent content,
             DataPath path,
             NodeChecksums checksums,
             NodeHost.@Nullable Hosting hosting)
@@ -59,9 +58,6 @@ final class NodeStart {
         if (record.isPresent() && options.listen != null) {
             record = Optional.of(path.secondary().verified(record.get()));
         }
-        // A cluster creates its replicas itself. A file that has grown may have been created again in place.
-        boolean isProven = hosting != null
-                || (record.isPresent() && stateFile.diskIdentity() == DiskIdentity.SAME && !stateFile.hasGrown());
         StoredState stored = new StoredState(
                 record,
                 stateFile.diskIdentity(),
@@ -75,7 +71,7 @@ final class NodeStart {
                 Optional.of(stateFile.nodeId()),
                 stateFile.leaseNanos(),
                 stateFile.hasGrown(),
-                isProven ? Optional.empty() : Optional.of(nodes.blankDisks(/* needsProof= */ false)));
+                content);
         if (Machine.mayBeTampered(stored)) {
             checksums.mayBeTampered = true;
         }

@@ -1,5 +1,6 @@
 package dev.lockstep.colo.node;
 
+import dev.lockstep.block.open.BlankCheck;
 import dev.lockstep.colo.actor.Actor;
 import dev.lockstep.colo.disk.PairNodes;
 import dev.lockstep.colo.machine.BufferUse;
@@ -18,6 +19,7 @@ import dev.lockstep.colo.resync.DivergedWrites;
 import dev.lockstep.qmp.Caller;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
+import java.util.List;
 import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
@@ -102,8 +104,21 @@ final class PeerRequests implements LinkProtocol.Receiver {
     }
 
     @Override
-    public Set<String> findBlankDisks() {
-        return nodes.blankDisks(/* needsProof= */ true);
+    public List<String> findBlankDisks() {
+        return nodes.parts().stream()
+                .filter(part -> BlankCheck.isBlank(part.edge(), /* needsProof= */ true))
+                .map(part -> part.disk().name())
+                .toList();
+    }
+
+    @Override
+    public Set<String> unprovenDisks() {
+        return executor.unprovenDisks();
+    }
+
+    @Override
+    public LinkProtocol.Piece readPiece(String disk, long from, long end) throws IOException {
+        return executor.unproven.readPiece(disk, from, end);
     }
 
     @Override

@@ -83,7 +83,7 @@ public final class ReplicaNode implements Side, MemberNode {
         // The disks are opened first, so that no state file is left beside a disk that does not exist.
         DiskMarks marks = DiskMarks.read(options.disks);
         Closer disks = resources.add(new Closer());
-        nodes = disks.add(new PairNodes(monitor.daemon(), options.name, options.disks));
+        nodes = disks.add(new PairNodes(monitor.daemon(), options.name, marks.withRecordedFormats(options.state)));
         Optional<Map<String, Long>> sizes = StateFile.sizes(options.state);
         if (sizes.isPresent()) {
             nodes.surplus.restore(sizes.get(), WriteIntentFile.recordedDiskBytes(StateFile.bitmap(options.state)));
@@ -96,6 +96,9 @@ public final class ReplicaNode implements Side, MemberNode {
                 disks.close();
             }
         });
+        if (hosting == null) {
+            StateFile.markImages(options.state, options.disks);
+        }
         stateFile.maintainSizes(nodes.surplus::sizes);
         executor = new NodeExecutor(options, hosting, monitor, nodes, stateFile, resources);
         actor = resources.add(executor.actor());

@@ -10,6 +10,7 @@ import static dev.lockstep.colo.protocol.LinkJson.nonce;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.colo.machine.BufferUse;
+import dev.lockstep.colo.machine.DiskContent;
 import dev.lockstep.colo.machine.Diverged;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Identity;
@@ -57,9 +58,10 @@ public final class LinkProtocol {
     /// The command that precedes a resize. It changes nothing within a disk.
     public static final String PREPARE_GROWTH = "colo-prepare-grow";
 
-    /// The command that precedes the rejection of a blank primary. It changes no state.
-    public static final String QUERY_BLANK = "colo-query-blank";
+    /// The command with which a node compares its disks with an unproven peer's. It changes no state.
+    public static final String QUERY_PIECE = "colo-query-checksums";
 
+    private static final String QUERY_BLANK = "colo-query-blank";
     private static final String QUERY = "colo-query-identity";
     private static final String JOIN = "colo-join";
     private static final String CHECKPOINT = "colo-checkpoint";
@@ -99,6 +101,16 @@ public final class LinkProtocol {
                             disk -> disk.group(1), disk -> Long.valueOf(disk.group(2)), (first, _) -> first));
             return named.isEmpty() ? Map.of("", sizeBytes) : named;
         }
+    }
+
+    /// A range of an image, with the SHA-256 of each of its 4 KiB blocks.
+    @SuppressWarnings("ArrayRecordComponent")
+    public record Piece(long offset, int length, byte[] checksums) {}
+
+    /// Reads the checksums of a node's images.
+    public interface PieceReader {
+        /// Returns the first piece of a range that may have data; an empty one at `end` if there is none.
+        Piece read(String disk, long from, long end) throws IOException, InterruptedException;
     }
 
     /// The node that receives the requests.
@@ -151,9 +163,19 @@ public final class LinkProtocol {
             return true;
         }
 
-        /// Reads the disks, and returns the names of those that are blank.
-        default Set<String> findBlankDisks() {
+        /// Reads a bounded part of the disks, and returns the names of those that it proves blank.
+        default List<String> findBlankDisks() {
+            return List.of();
+        }
+
+        /// Returns the names of the disks that [Message.Details#content] describes.
+        default Set<String> unprovenDisks() {
             return Set.of();
+        }
+
+        /// See [PieceReader#read].
+        default Piece readPiece(String disk, long from, long end) throws IOException {
+            throw new QmpException("this node has no checksums");
         }
 
         Common common();
@@ -186,6 +208,13 @@ public final class LinkProtocol {
             String disk,
 
             @Argument("The size in bytes.") long size) {}
+
+    private record Range(
+            @Argument("The disk's name; empty for the only one.")
+            String disk,
+
+            @Argument("The first byte.") long from,
+            @Argument("The end of the range in bytes.") long end) {}
 
     private record WireIdentity(
             @Argument("The pair.") String pair,
@@ -267,15 +296,21 @@ public final class LinkProtocol {
         return List.of(
                 Command.query(QUERY, "Between nodes: returns a secondary's record, mode and disk sizes.", _ -> {
                     Common ours = node.common();
-                    return call(node, new Message.Query(true))
-                            .put("name", ours.name())
+                    ObjectNode known = call(node, Message.Query.BEFORE_JOIN);
+                    node.unprovenDisks().forEach(known.putArray("unproven")::add);
+                    return known.put("name", ours.name())
                             .put("size", ours.sizeBytes())
                             .put("shrinks", node.allowsSurplus());
                 }),
                 Command.query(
                         QUERY_BLANK,
-                        "Between nodes: returns the names of the disks that hold only zeroes.",
-                        _ -> withBlankDisks(Json.object(), node.findBlankDisks())),
+                        "Between nodes: returns the names of the disks that hold only zeroes. Only earlier releases send it.",
+                        _ -> Json.of(Map.of("blank", node.findBlankDisks()))),
+                new Command<>(
+                        QUERY_PIECE,
+                        "Between nodes: returns the `offset`, the `length` and the `checksums` of the first data in a range.",
+                        Range.class,
+                        it -> encode(node.readPiece(it.disk(), it.from(), it.end()))),
                 new Command<>(JOIN, "Between nodes: begins a session.", Join.class, (Command.Handler<Join>) it -> call(
                         node,
                         new Message.Join(
@@ -424,9 +459,49 @@ public final class LinkProtocol {
         return Json.object().put("disk", disk).put("size", bytes);
     }
 
-    private static ObjectNode withBlankDisks(ObjectNode value, Set<String> names) {
-        names.forEach(value.putArray("blank")::add);
-        return value;
+    /// Returns the command for [PieceReader#read].
+    public static Call queryPiece(String disk, long from, long end) {
+        return new Call(
+                QUERY_PIECE, Json.object().put("disk", disk).put("from", from).put("end", end));
+    }
+
+    private static ObjectNode encode(Piece piece) {
+        return Json.object()
+                .put("offset", piece.offset())
+                .put("length", piece.length())
+                .put("checksums", piece.checksums());
+    }
+
+    /// Reads the return value of [#QUERY_PIECE].
+    public static Piece piece(JsonNode value) throws IOException {
+        return new Piece(
+                integer(value, "offset"),
+                Math.toIntExact(integer(value, "length")),
+                member(value, "checksums").binaryValue());
+    }
+
+    /// Reads the names of the peer's unproven disks from the return value of `colo-query-identity`.
+    public static Set<String> unprovenDisks(JsonNode known) throws IOException {
+        return known.has("unproven")
+                ? known.get("unproven").valueStream().map(JsonNode::asText).collect(Collectors.toSet())
+                : common(known).disks().keySet();
+    }
+
+    /// Puts a content into the return value of `colo-query-identity`.
+    public static ObjectNode withContent(ObjectNode known, DiskContent content) {
+        return known.put("content", label(content));
+    }
+
+    /// A node of an earlier release lists the disks that look blank. It may have examined its own disks too, unless it
+    /// has no record.
+    private static DiskContent content(JsonNode known) throws IOException {
+        if (known.has("content")) {
+            return constant(DiskContent.class, known, "content");
+        }
+        if (known.has("record") || !known.has("blank")) {
+            return DiskContent.OWN;
+        }
+        return known.get("blank").size() == common(known).disks().size() ? DiskContent.BLANK : DiskContent.DATA;
     }
 
     /// Returns the arguments of a heartbeat.
@@ -523,7 +598,7 @@ public final class LinkProtocol {
                     .put("wants-role", details.wantsRole())
                     .put("up-to-date", details.upToDate());
             details.stamp().ifPresent(stamp -> value.put("stamp", stamp));
-            details.blankDisks().ifPresent(names -> withBlankDisks(value, names));
+            withContent(value, details.content());
             details.owner().ifPresent(owner -> value.set("owner", LinkJson.encode(owner)));
         });
         return withMarks(value, known.diverged());
@@ -559,8 +634,7 @@ public final class LinkProtocol {
                 // Release 0.2.0-beta2 reports this only as a part of wants-role.
                 known.path("up-to-date").asBoolean(bool(known, "wants-role")),
                 known.has("stamp") ? OptionalLong.of(integer(known, "stamp")) : OptionalLong.empty(),
-                Optional.ofNullable(known.get("blank"))
-                        .map(names -> names.valueStream().map(JsonNode::asText).collect(Collectors.toSet()))));
+                content(known)));
     }
 
     private static ObjectNode encode(Message.Join join) {

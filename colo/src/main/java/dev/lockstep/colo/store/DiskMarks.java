@@ -22,6 +22,7 @@ import java.util.Collections;
 import java.util.List;
 import java.util.Optional;
 import java.util.OptionalLong;
+import java.util.Set;
 import java.util.regex.Pattern;
 import java.util.stream.Collectors;
 import java.util.stream.IntStream;
@@ -143,6 +144,25 @@ public final class DiskMarks {
     /// Returns these marks with the format in which each disk is open, or an empty string for it.
     public DiskMarks withFormats(List<String> opened) {
         return new DiskMarks(disks, opened);
+    }
+
+    /// Returns the disks. A block device without a format gets the one that a lock file has recorded for that device,
+    /// because its header may be a guest's.
+    public Disks withRecordedFormats(Path lockFile) {
+        List<String> lines = LockFile.peek(lockFile);
+        return new Disks(IntStream.range(0, disks.size())
+                .mapToObj(index -> {
+                    Marks marks = disks.get(index);
+                    Disk disk = marks.disk();
+                    String format = recorded(Setting.FORMAT, lines, index);
+                    boolean isProbed =
+                            disk.format() == null && Path.of(disk.image()).equals(disk.file());
+                    boolean isKnownDevice = !marks.isFile() && compare(marks, lines) != DiskIdentity.CHANGED;
+                    return isProbed && isKnownDevice && !format.isEmpty()
+                            ? new Disk(disk.name(), disk.image(), format)
+                            : disk;
+                })
+                .toList());
     }
 
     /// Returns [Disks#mostPrivateFile].
@@ -315,11 +335,15 @@ public final class DiskMarks {
                 .findFirst();
     }
 
-    /// Whether each disk is a file of at least its recorded size, or the block device that a lock file describes.
-    boolean mayBeCopies(List<String> lockFile, List<OptionalLong> recorded, List<Long> sizes) {
+    /// Whether each disk has at least its recorded size.
+    boolean mayBeCopies(List<OptionalLong> recorded, List<Long> sizes) {
         return IntStream.range(0, disks.size())
-                .allMatch(index -> sizes.get(index) >= recorded.get(index).orElse(Long.MAX_VALUE)
-                        && (disks.get(index).isFile() || compare(disks.get(index), lockFile) == DiskIdentity.SAME));
+                .allMatch(index -> sizes.get(index) >= recorded.get(index).orElse(Long.MAX_VALUE));
+    }
+
+    /// Whether a disk is neither a file nor the block device that a lock file describes.
+    boolean hasOtherDevice(List<String> lockFile) {
+        return disks.stream().anyMatch(disk -> !disk.isFile() && compare(disk, lockFile) != DiskIdentity.SAME);
     }
 
     /// Whether each file has the modification time that a lock file has recorded at a stop.
@@ -381,6 +405,25 @@ public final class DiskMarks {
             previous = position;
         }
         return false;
+    }
+
+    /// Returns the names of the disks whose storage a lock file does not show. A modified or renamed disk is not
+    /// foreign.
+    Set<String> foreignDisks(List<String> lockFile) {
+        return disks.stream()
+                .filter(disk -> compare(disk, lockFile) == DiskIdentity.CHANGED && !isMentioned(disk, lockFile))
+                .map(disk -> disk.disk().name())
+                .collect(Collectors.toSet());
+    }
+
+    /// Whether a lock file has all that identifies a disk, behind any prefix.
+    private static boolean isMentioned(Marks disk, List<String> lockFile) {
+        return (disk.proofs().isEmpty() ? List.of(disk.place()) : disk.proofs())
+                .stream()
+                        .map(line -> ImageIdentity.withoutDeviceNumber(
+                                line.substring(disk.prefix().length())))
+                        .filter(fact -> disk.hasBirthTime() || !fact.startsWith(MADE))
+                        .allMatch(fact -> lockFile.stream().anyMatch(line -> line.endsWith(fact)));
     }
 
     /// Whether a file has been modified since its node was stopped, even if it has only grown.

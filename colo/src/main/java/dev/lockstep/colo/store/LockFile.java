@@ -17,6 +17,7 @@ import java.nio.file.StandardOpenOption;
 import java.util.List;
 import java.util.Optional;
 import java.util.OptionalLong;
+import java.util.Set;
 import java.util.function.Supplier;
 import java.util.stream.Collectors;
 import org.jspecify.annotations.Nullable;
@@ -33,6 +34,10 @@ final class LockFile implements AutoCloseable {
 
     /// The start of the line that replaces the marks of damaged disks.
     private static final String DAMAGED = "damaged ";
+
+    /// The start of each line of marks that the file has had before it ceased to describe its disks. Those lines still
+    /// show which storage is this node's to overwrite.
+    private static final String FORMER = "was ";
 
     private static final String NOTE = """
         This file locks a Lockstep state. The state itself is in the files beside it that end
@@ -66,6 +71,9 @@ final class LockFile implements AutoCloseable {
     /// Whether the last start has found another disk, the disks were reordered, or an early release has written the
     /// file.
     private boolean followsOtherDisk;
+
+    /// The names of the disks that were other storage at the start than the file shows, and no proven copy.
+    private Set<String> foreign = Set.of();
 
     /// The inputs with which [#claim] last found nothing to write. Each store of a record claims the file.
     private @Nullable Claim unchanged;
@@ -105,6 +113,20 @@ final class LockFile implements AutoCloseable {
         } catch (IOException e) {
             channel.close();
             throw e;
+        }
+    }
+
+    /// Returns the lines of a file before it is locked; none if it cannot be read.
+    static List<String> peek(Path path) {
+        try {
+            return Files.isRegularFile(path) && Files.size(path) <= BYTES_MAX
+                    ? Files.readAllLines(path).stream()
+                            .map(ImageIdentity::withoutDeviceNumber)
+                            .toList()
+                    : List.of();
+        } catch (IOException _) {
+            // Opening the file reports the failure.
+            return List.of();
         }
     }
 
@@ -160,6 +182,7 @@ final class LockFile implements AutoCloseable {
         List<String> lines =
                 text.lines().map(ImageIdentity::withoutDeviceNumber).toList();
         marks.checkSettings(lines);
+        foreign = marks.foreignDisks(lines);
         List<OptionalLong> recorded = marks.recordedSizes(lines, bitmapBytes);
         Optional<String> truncation = marks.findTruncation(lines, recorded, sizes.get());
         if (truncation.isPresent()) {
@@ -177,10 +200,11 @@ final class LockFile implements AutoCloseable {
         followsOtherDisk = lines.stream().noneMatch(Relocation::isLine)
                 || (identity == DiskIdentity.UNKNOWN && marks.areReordered(lines));
         if (identity == DiskIdentity.CHANGED) {
-            boolean fits = marks.mayBeCopies(lines, recorded, sizes.get());
+            boolean fits = marks.mayBeCopies(recorded, sizes.get());
             Rule rule = relocation.decide(marks, lines, fits, isMember, content);
             LOG.info("{} has another identity or time than {} records; the rule {} applies", marks, path, rule);
             if (rule != Rule.REPLACED && rule != Rule.UNPROVEN) {
+                foreign = Set.of();
                 isVerified = rule == Rule.VERIFIED;
                 grown = rule == Rule.PARTLY_VERIFIED;
                 if (!grown) {
@@ -223,6 +247,10 @@ final class LockFile implements AutoCloseable {
 
     Optional<String> damage() {
         return damage;
+    }
+
+    boolean isForeign(String disk) {
+        return foreign.contains(disk);
     }
 
     boolean isDamaged() {
@@ -275,16 +303,24 @@ final class LockFile implements AutoCloseable {
     /// Makes the file describe no disk, unless it is known not to describe the present ones.
     void disown() throws IOException {
         if (damage.isEmpty()) {
-            rewrite("");
+            rewrite(formerLines());
             damage = Optional.of("%s may differ from its peer's disk in unknown places".formatted(marks));
         }
     }
 
     /// Makes the file describe no disk, and keeps the reason. Earlier releases take that for a replaced disk.
     void markDamaged(String reason) throws IOException {
-        rewrite(DAMAGED + reason.replace('\n', ' ') + "\n");
+        rewrite(DAMAGED + reason.replace('\n', ' ') + "\n" + formerLines());
         damage = Optional.of(reason);
         knowsSizes = true;
+    }
+
+    private String formerLines() {
+        return text.substring(Math.min(NOTE.length(), text.length()))
+                .lines()
+                .filter(line -> !line.startsWith(DAMAGED))
+                .map(line -> (line.startsWith(FORMER) ? line : FORMER + line) + "\n")
+                .collect(Collectors.joining());
     }
 
     /// Appends the size of each disk that has grown, and its format and window if they are new. After a failure, the

@@ -7,7 +7,7 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.List;
 
-/// Decides whether files that a lock file does not describe still hold its disks, because they were copied or touched.
+/// Decides whether disks that a lock file does not describe still hold its data, because they were copied or touched.
 ///
 /// A lock file has a line with its own inode number and time of birth, which shows that it is a copy. The line is
 /// removed when a node has started with another disk, whose checksums then replace those of the right one.
@@ -16,7 +16,7 @@ final class Relocation {
 
     /// The rule that has decided, in the order in which they are tried.
     enum Rule {
-        /// The disks differ in kind or size, have changed without the lock file after a crash, or another disk has been
+        /// The disks are too small, have changed without the lock file after a crash, or another disk has been
         /// in their place.
         REPLACED,
         /// A member's were copied with the lock file after a crash and after the last store, with their times. The
@@ -63,7 +63,14 @@ final class Relocation {
             throws IOException {
         boolean hasCrashed = lines.stream().noneMatch(it -> it.startsWith(DiskMarks.STOPPED));
         boolean isCopy = !lines.contains(line);
-        if (!fits || lines.stream().noneMatch(Relocation::isLine) || (hasCrashed && !isCopy)) {
+        if (!fits || lines.stream().noneMatch(Relocation::isLine)) {
+            return Rule.REPLACED;
+        }
+        if (marks.hasOtherDevice(lines)) {
+            // A device has no times. The checksum file itself shows a crash, after which it proves nothing here.
+            return rule(content.check(/* hasCrashed= */ false));
+        }
+        if (hasCrashed && !isCopy) {
             return Rule.REPLACED;
         }
         if (hasCrashed && isMember && marks.wereCopiedAfter(StateFile.storedMillis(lockFile))) {
@@ -72,7 +79,11 @@ final class Relocation {
         if (!hasCrashed && isCopy && marks.haveTimesOfStop(lines)) {
             return Rule.COPIED;
         }
-        return switch (content.check(hasCrashed)) {
+        return rule(content.check(hasCrashed));
+    }
+
+    private static Rule rule(ImageCheck check) {
+        return switch (check) {
             case MATCHES -> Rule.VERIFIED;
             case MATCHES_PARTLY -> Rule.PARTLY_VERIFIED;
             case UNPROVEN -> Rule.UNPROVEN;

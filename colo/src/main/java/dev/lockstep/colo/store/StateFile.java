@@ -14,6 +14,7 @@ import dev.lockstep.colo.machine.Lineage;
 import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Ownership;
+import dev.lockstep.image.switches.ReplicaState;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -23,6 +24,7 @@ import java.util.Optional;
 import java.util.UUID;
 import java.util.function.LongSupplier;
 import java.util.function.Supplier;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// The durable record of one node, and the lock that keeps a second process away from it.
@@ -147,6 +149,14 @@ public final class StateFile implements AutoCloseable {
             file.claim();
             file.recordModificationTimes();
         }
+    }
+
+    /// Keeps other commands from writing the image files that have no state beside them; see [ReplicaState].
+    public static void markImages(Path path, Disks disks) {
+        disks.all().stream()
+                .flatMap(disk -> Stream.ofNullable(disk.file()))
+                .filter(file -> Files.isRegularFile(file) && !path.equals(Path.of(file + ReplicaState.PAIR_SUFFIX)))
+                .forEach(file -> ReplicaState.link(file, slot(path, 0)));
     }
 
     /// Returns the file of the write-intent bitmap that belongs to a state file.
@@ -276,6 +286,12 @@ public final class StateFile implements AutoCloseable {
     /// Returns whether the record that was found describes the present disks; `SAME` if there was none.
     public DiskIdentity diskIdentity() {
         return identity;
+    }
+
+    /// Whether a disk was other storage at the start than the one that the record was stored for, and no proven copy of
+    /// it. Without a record, every disk is foreign.
+    public boolean isForeign(Disks.Disk disk) {
+        return last.isEmpty() || lockFile.isForeign(disk.name());
     }
 
     /// Returns why the record does not describe the present disks; empty if it does.

@@ -58,7 +58,7 @@ final class NodeFixture {
         fill("S", SECONDARY_BYTE);
     }
 
-    private void fill(String host, byte value) throws IOException {
+    void fill(String host, byte value) throws IOException {
         byte[] bytes = new byte[SIZE];
         Arrays.fill(bytes, value);
         Files.write(disk(host), bytes);

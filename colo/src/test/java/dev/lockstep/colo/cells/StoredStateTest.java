@@ -174,6 +174,12 @@ class StoredStateTest {
             overwriteBySecondForce();
             return;
         }
+        if (!cell.isRefused() && List.of(cell.row(), cell.column()).contains("nothing")) {
+            try (Side secondary = fixture.secondary("S", false)) {
+                assertRefusedByPair("has data that this node's disk lacks", SyncMode.FULL, secondary);
+            }
+            fixture.fill("S", (byte) 0);
+        }
         try (Side secondary = fixture.secondary("S", false)) {
             if (cell.isRefused()) {
                 assertRefusedByPair(cell.reason(), SyncMode.FULL, secondary);

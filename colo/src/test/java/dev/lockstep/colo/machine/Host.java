@@ -39,6 +39,9 @@ abstract class Host {
     /// Whether the state file no longer describes the disk.
     boolean diskReplaced;
 
+    /// What a starting node finds on a drive that its state file does not describe.
+    DiskContent content = DiskContent.OWN;
+
     // Volatile state of the process.
     @Nullable
     NodeState node;
@@ -108,7 +111,7 @@ abstract class Host {
                 Optional.of(new Nonce(1, name.charAt(0))),
                 storedLeaseNanos,
                 false,
-                Optional.empty());
+                content);
     }
 
     /// Reports that the primary has acknowledged a request, if the machine has asked for that.

@@ -153,7 +153,7 @@ final class MemberRuntime extends SimulatedRuntime<MemberHost> {
 
     private void send(MemberHost host, Action.Send send) {
         MemberHost receiver = receiver(host, send.member());
-        if (send.request().equals(Message.Query.BEFORE_JOIN)) {
+        if (send.request() instanceof Message.Query query && query.joining()) {
             host.sizeChecks.put(send.call(), receiver);
         }
         if (send.request() instanceof Message.TakeSnapshot it

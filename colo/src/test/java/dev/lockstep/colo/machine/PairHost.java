@@ -190,6 +190,25 @@ final class PairHost extends Host {
         return hidden[block] != NOTHING ? hidden[block] : disk[block];
     }
 
+    /// Gives this stopped host a drive that has one value in every block, and that its node has yet to read.
+    void replaceDrive(int value, boolean keepsState) {
+        Arrays.fill(disk, value);
+        flush();
+        expectDisk();
+        Arrays.fill(acknowledgedValues, 0);
+        content = DiskContent.CHECKING;
+        diskReplaced = keepsState;
+        // The state file opens the record of a replaced disk.
+        stored = stored.filter(_ -> keepsState).map(DurableRecord::opened);
+        durablyStored = stored;
+        if (!keepsState) {
+            lastSynced = Optional.empty();
+            storedStamp = 0;
+            storedOwner = Optional.empty();
+            everJoined = false;
+        }
+    }
+
     void emptyBuffers() {
         Arrays.fill(active, NOTHING);
         Arrays.fill(hidden, NOTHING);

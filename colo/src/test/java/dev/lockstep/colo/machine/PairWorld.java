@@ -178,6 +178,13 @@ final class PairWorld extends World<PairHost> {
         return forwards ? randomSettings(true, Mode.SYNC, Mode.CHECKPOINT) : randomSettings(true, Mode.COLO);
     }
 
+    /// Returns a pair without an arbiter whose nodes choose their roles.
+    UnattendedPair unattendedPair() {
+        negotiates = true;
+        Settings settings = randomSettings(true, Mode.SYNC, Mode.CHECKPOINT);
+        return new UnattendedPair(this, runtime, new PairScheduler(this, runtime, settings));
+    }
+
     /// Runs a pair with durable buffers whose link breaks whenever a resync has begun.
     void flap(int times) {
         negotiates = true;

@@ -49,7 +49,7 @@ class PromotionTest {
                 Optional.empty(),
                 lease,
                 false,
-                Optional.empty());
+                DiskContent.OWN);
         Step step = Machine.start(
                 new StartDecision.Follow(State.WAITING),
                 TestSettings.arbitrated(),

@@ -161,7 +161,7 @@ record UnattendedPair(PairWorld world, PairRuntime runtime, PairScheduler schedu
         world.arbiter.losesReplies = false;
     }
 
-    private void startPair() {
+    void startPair() {
         world.faultFree = true;
         scheduler.startPair();
         while (!scheduler.bothAre(State.RUNNING)) {
@@ -186,7 +186,7 @@ record UnattendedPair(PairWorld world, PairRuntime runtime, PairScheduler schedu
         world.invariants.check();
     }
 
-    private void recover() {
+    void recover() {
         world.trace(() -> "the faults end");
         world.faultFree = true;
         world.link.up = true;
@@ -231,7 +231,7 @@ record UnattendedPair(PairWorld world, PairRuntime runtime, PairScheduler schedu
                 });
     }
 
-    private void tick() {
+    void tick() {
         world.advanceClock(TICK_MILLIS);
         for (PairHost host : List.of(world.a, world.b)) {
             restartIfDown(host);

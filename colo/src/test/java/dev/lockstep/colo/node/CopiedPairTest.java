@@ -105,6 +105,11 @@ class CopiedPairTest extends LocalNodes {
         start("b");
         assertTrue(node("a").damage().isPresent());
         node("b").failover(FailoverTo.LATEST, false);
+        if (!command.contains("truncate")) {
+            // The copy is other storage than the state file describes, and has data that `b` lacks.
+            assertThrows(QmpException.class, () -> node("b").resync(/* force= */ false));
+            node("b").resync(/* force= */ true);
+        }
         awaitRunning();
         assertServesData();
     }

@@ -1,6 +1,7 @@
 package dev.lockstep.colo.node;
 
 import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
@@ -121,6 +122,9 @@ class ResyncTest {
         Files.move(Files.write(directory.resolve("new"), restored), disk("b"), StandardCopyOption.REPLACE_EXISTING);
         writes.clear();
         start("b", 0);
+        // Nothing proves that the blocks that differ are former data of this pair.
+        await().atMost(TIMEOUT)
+                .untilAsserted(() -> assertDoesNotThrow(() -> node("a").resync(/* force= */ true)));
         awaitRunning();
         assertEquals(-1, Files.mismatch(disk("a"), disk("b")));
         assertEquals(Map.of(4096L, 4096, SIZE - 4096L, 4096), writes);

@@ -6,7 +6,6 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.Host;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.NeedsRoot;
@@ -20,28 +19,21 @@ import dev.lockstep.colo.machine.Mode;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.machine.SyncMode;
-import dev.lockstep.colo.protocol.LinkProtocol;
 import dev.lockstep.colo.store.StateFile;
 import dev.lockstep.colo.store.StateFiles;
 import dev.lockstep.colo.volume.EtcdProcess;
-import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.nbd.client.RemoteOptions;
-import dev.lockstep.qmp.Json;
-import dev.lockstep.qmp.QmpClient;
-import dev.lockstep.qmp.QmpServer;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardOpenOption;
 import java.time.Duration;
-import java.time.InstantSource;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Map;
-import java.util.concurrent.CompletableFuture;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.function.Executable;
@@ -77,7 +69,7 @@ class UnequalDisksTest extends LocalNodes {
         }
         create("a", 'a', SIZE);
         create("b", 'x', 3 * SIZE);
-        startPair();
+        startPair(/* force= */ true);
         node("a").switchover();
         awaitRunning("b");
         assertServes("b", 0, 'a', 0);
@@ -104,7 +96,7 @@ class UnequalDisksTest extends LocalNodes {
         create("b", 'x', SIZE);
         Files.write(image("b", "vda"), filled('x', 2 * SIZE));
         Files.write(image("a", "vdb"), filled('b', SIZE));
-        startPair();
+        startPair(/* force= */ true);
         crash("a");
         node("b").failover(FailoverTo.LATEST, false);
         stop("b");
@@ -134,7 +126,7 @@ class UnequalDisksTest extends LocalNodes {
     @ValueSource(booleans = {false, true})
     void extended_devices_keep_their_size_until_a_resize(boolean fromEarlierRelease) throws Exception {
         attach("a", 'a', SIZE);
-        attach("b", 'x', SIZE);
+        attach("b", 0, SIZE);
         startPair();
         stop("a");
         stop("b");
@@ -163,7 +155,7 @@ class UnequalDisksTest extends LocalNodes {
     @Test
     void nodes_with_fixed_roles_grow_into_extended_devices() throws Exception {
         attach("a", 'a', SIZE);
-        attach("b", 'x', SIZE);
+        attach("b", 0, SIZE);
         useFixedRoles(false);
         start("b", "a");
         awaitRunning("a");
@@ -238,7 +230,7 @@ class UnequalDisksTest extends LocalNodes {
     void a_larger_blank_primary_grows_a_secondary_with_data_only_by_force() throws Exception {
         useFixedRoles(false);
         create("a", 'a', SIZE);
-        create("b", 'x', 3 * SIZE);
+        createUsedCopy("b");
         start("b", "a");
         awaitRunning("a");
         stop("a");
@@ -312,32 +304,6 @@ class UnequalDisksTest extends LocalNodes {
         awaitBlank("a");
     }
 
-    /// With an arbiter, the blank node would take the role from a silent peer.
-    @Test
-    void a_peer_that_examines_its_disk_too_slowly_has_data_and_is_not_silent() throws Exception {
-        create("a", 'a', SIZE);
-        create("b", 0, SIZE);
-        startPair();
-        stop("a");
-        JsonNode answer;
-        try (QmpClient client = QmpClient.connect(socket("b", "monitor"), TIMEOUT, new QmpClient.Listener() {})) {
-            answer = client.execute("colo-query-identity", Json.object(), TIMEOUT);
-        }
-        stop("b");
-        CompletableFuture<JsonNode> examined = new CompletableFuture<>();
-        try (QmpServer peer = new QmpServer(new QmpServer.Version(1, 0, 0), InstantSource.system())) {
-            peer.register("colo-query-identity", List.of(), (_, _) -> answer);
-            peer.register(LinkProtocol.QUERY_BLANK, List.of(), (_, _) -> examined.join());
-            Address _ = peer.listen(socket("b", "monitor"));
-            layout = layout.andThen((_, it) -> it.ioTimeout(Duration.ofSeconds(1)));
-            create("a", 0, 2 * SIZE);
-            start("a");
-            awaitBlank("a");
-        } finally {
-            examined.complete(Json.object());
-        }
-    }
-
     @NeedsPeers
     @Test
     void members_keep_data_from_a_blank_disk_and_their_size_on_a_larger_image() throws Exception {
@@ -345,7 +311,7 @@ class UnequalDisksTest extends LocalNodes {
             useMembers(etcd);
             create("a", 'a', SIZE);
             create("b", 0, SIZE);
-            create("c", 'x', 3 * SIZE);
+            createUsedCopy("c");
             start("a", "b", "c");
             awaitAdvice("b", "this node is blank; a answers and has data; c answers and has data;");
             assertRejected("is blank", () -> node("b").failover(FailoverTo.LATEST, false));
@@ -405,6 +371,12 @@ class UnequalDisksTest extends LocalNodes {
         }
     }
 
+    /// Creates a larger image that begins with the data of `a`, and has former data after that.
+    private void createUsedCopy(String host) throws IOException {
+        create(host, 'a', SIZE);
+        Files.write(image(host, ""), filled('x', 2 * SIZE), StandardOpenOption.APPEND);
+    }
+
     private void attach(String host, int value, int bytes) throws Exception {
         Path volume = Files.write(directory.resolve(host + ".volume"), filled(value, bytes));
         loops.add(Host.run("losetup", "--find", "--show", volume.toString()).strip());
@@ -417,8 +389,12 @@ class UnequalDisksTest extends LocalNodes {
     }
 
     private void startPair() throws Exception {
+        startPair(/* force= */ false);
+    }
+
+    private void startPair(boolean force) throws Exception {
         start("a", "b");
-        node("a").failover(FailoverTo.LATEST, false);
+        node("a").failover(FailoverTo.LATEST, force);
         awaitRunning("a");
     }
 

@@ -5,6 +5,7 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.colo.actor.Actor;
+import dev.lockstep.colo.integrity.BlockChecksums;
 import dev.lockstep.colo.link.Peer;
 import dev.lockstep.colo.machine.Action;
 import dev.lockstep.colo.machine.BufferUse;
@@ -32,6 +33,7 @@ import dev.lockstep.nbd.server.NbdServer;
 import dev.lockstep.qmp.Caller;
 import dev.lockstep.qmp.QmpServer;
 import java.io.IOException;
+import java.nio.ByteBuffer;
 import java.time.InstantSource;
 import java.util.List;
 import java.util.Optional;
@@ -141,6 +143,16 @@ final class BareSecondary implements AutoCloseable {
         @Override
         public Message.Reply call(Message.Request request) throws IOException, InterruptedException {
             return actor.call(request);
+        }
+
+        @Override
+        public LinkProtocol.Piece readPiece(String name, long from, long end) throws IOException {
+            if (from >= disk.size()) {
+                return new LinkProtocol.Piece(end, 0, new byte[0]);
+            }
+            ByteBuffer data = ByteBuffer.allocate((int) (Math.min(end, disk.size()) - from));
+            disk.read(from, data.duplicate());
+            return new LinkProtocol.Piece(from, data.limit(), BlockChecksums.compute(data));
         }
 
         @Override

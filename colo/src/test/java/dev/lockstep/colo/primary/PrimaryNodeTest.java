@@ -177,7 +177,9 @@ class PrimaryNodeTest {
     void a_full_sync_copies_everything_while_the_guest_writes() throws Exception {
         fillDisk(5);
         new Gate(far).write(0, bytes(SIZE, 6), WriteFlag.NONE);
-        PrimaryNode node = primary(secondary(), SyncMode.FULL);
+        PrimaryNode node = PrimaryNode.start(options(
+                disk, secondary().address(), SyncMode.FULL, OnPeerLoss.CONTINUE, Optional.empty(), /* force= */ true));
+        opened.push(node);
         RemoteDevice guest = guest(node);
         for (int i = 0; i < 50; i++) {
             guest.write(i * 100_000L, bytes(5000, i), WriteFlag.NONE);

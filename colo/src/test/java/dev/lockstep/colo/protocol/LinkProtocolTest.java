@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.colo.machine.BufferUse;
+import dev.lockstep.colo.machine.DiskContent;
 import dev.lockstep.colo.machine.Diverged;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Identity;
@@ -36,7 +37,6 @@ import java.util.Deque;
 import java.util.List;
 import java.util.Optional;
 import java.util.OptionalLong;
-import java.util.Set;
 import java.util.concurrent.atomic.AtomicReference;
 import org.jspecify.annotations.Nullable;
 import org.junit.jupiter.api.AfterEach;
@@ -105,11 +105,11 @@ class LinkProtocolTest {
     @Test
     void every_request_and_reply_arrives_as_it_was_sent() throws Exception {
         check(
-                new Message.Query(true),
+                Message.Query.BEFORE_JOIN,
                 new Message.Known(
                         Optional.of(RECORD), A, true, false, Optional.empty(), Optional.empty(), Optional.empty()));
         check(
-                new Message.Query(true),
+                Message.Query.BEFORE_JOIN,
                 new Message.Known(
                         Optional.empty(),
                         B,
@@ -123,7 +123,7 @@ class LinkProtocolTest {
                                 true,
                                 true,
                                 OptionalLong.of(12),
-                                Optional.of(Set.of("vda", "vdb")))),
+                                DiskContent.CHECKING)),
                         Optional.empty()));
         check(new Message.Stamp(A, 13), new Message.Acknowledged());
         check(new Message.Stopping(A), new Message.Acknowledged());
@@ -198,7 +198,7 @@ class LinkProtocolTest {
     void a_refusal_is_sent_and_read_in_its_released_form(Refusal.Code code, String description) {
         Refusal refusal = new Refusal(code, "no");
         failure.set(new RejectedException(refusal));
-        LinkProtocol.Call query = LinkProtocol.encode(new Message.Query(false));
+        LinkProtocol.Call query = LinkProtocol.encode(Message.Query.RECORD_ONLY);
 
         QmpException sent = assertThrows(QmpException.class, () -> server.execute(query.name(), query.arguments()));
 

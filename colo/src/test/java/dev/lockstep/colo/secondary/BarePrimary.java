@@ -66,7 +66,7 @@ final class BarePrimary implements AutoCloseable {
 
     /// Joins with a new generation, like a primary that is not resuming.
     void join(SyncMode sync, boolean force) throws Exception {
-        Message.Known known = (Message.Known) ask(new Message.Query(true));
+        Message.Known known = (Message.Known) ask(Message.Query.BEFORE_JOIN);
         long epoch = 1
                 + Math.max(
                         record.map(DurableRecord::epoch).orElse(0L),

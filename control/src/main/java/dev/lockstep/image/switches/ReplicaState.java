@@ -5,10 +5,13 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.block.quorum.state.LocalSite;
+import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.util.Objects;
 import java.util.Optional;
 import java.util.stream.Stream;
+import org.slf4j.LoggerFactory;
 
 /// Keeps other commands from writing one copy of a replicated disk. The other copies would lack those writes, and a
 /// resync or a vote would undo them.
@@ -21,12 +24,33 @@ public final class ReplicaState {
     /// Follows the name of a pair's first image in the default name of its state.
     public static final String PAIR_SUFFIX = ".lockstep";
 
+    /// Follows the name of any other image of a pair in the name of a symbolic link to a slot of its state.
+    private static final String LINK_SUFFIX = PAIR_SUFFIX + ".link";
+
     private ReplicaState() {}
+
+    /// Marks a regular file as a disk of a pair whose state is not beside it. The mark counts while the slot exists. A
+    /// directory that cannot be written gets none.
+    public static void link(Path image, Path slot) {
+        Path link = Path.of(image + LINK_SUFFIX).toAbsolutePath();
+        try {
+            // A relative link stays right when the directory is moved.
+            Path directory = Objects.requireNonNull(link.getParent()).toRealPath();
+            Path target = directory.relativize(
+                    slot.toAbsolutePath().resolveSibling(".").toRealPath().resolve(slot.getFileName()));
+            Files.deleteIfExists(link);
+            Files.createSymbolicLink(link, target);
+        } catch (IOException e) {
+            LoggerFactory.getLogger(ReplicaState.class).debug("cannot create {}: {}", link, e.toString());
+        }
+    }
 
     /// Fails if an image is the disk of a pair's node.
     public static void requireOutsidePair(Options image) throws BlockException {
         // A node whose first start has failed has a lock file, but no slot of its state.
-        Optional<String> file = findBeside(image, PAIR_SUFFIX + ".0").or(() -> findBeside(image, PAIR_SUFFIX + ".1"));
+        Optional<String> file = Stream.of(PAIR_SUFFIX + ".0", PAIR_SUFFIX + ".1", LINK_SUFFIX)
+                .flatMap(suffix -> findBeside(image, suffix).stream())
+                .findFirst();
         if (file.isPresent()) {
             throw new BlockException(
                     Kind.INVALID,

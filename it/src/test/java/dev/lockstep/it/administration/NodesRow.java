@@ -99,7 +99,8 @@ abstract class NodesRow extends Row {
         });
     }
 
-    /// A secondary gets a larger drive that has former data. The disk keeps its size while that node is the primary.
+    /// A secondary gets a larger drive that has former data, which the operator gives up. The disk keeps its size
+    /// while that node is the primary.
     @Override
     void installLargerDrive() throws IOException {
         Site site = sites.getLast();
@@ -108,6 +109,8 @@ abstract class NodesRow extends Row {
         write();
         site.createDevice(site.image(), randomBytes(LARGER_SIZE));
         start();
+        eventually(() -> assertTrue(status(site).path("advice").asText().contains("colo resync --force")));
+        lockstep("colo resync --force --monitor " + sites.getFirst().tcpMonitor());
         makePrimary(site);
         assertEquals(SIZE, read("nbd+unix:///vm1?socket=" + site.socket("guest")).length);
         check();

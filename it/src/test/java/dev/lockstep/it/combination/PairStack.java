@@ -43,7 +43,8 @@ final class PairStack extends Stack {
         replica = scenario.images.holding(chosen.get(SECOND), scenario.initialContent(initial.length), false);
         secondary.start(false, command(secondary, replica, primary));
         primary.start(needsProcess(), command(primary, image, secondary));
-        Cli.run("colo promote --monitor unix:" + primary.monitorSocket);
+        // The second image has other data than the first.
+        Cli.run("colo promote --force --monitor unix:" + primary.monitorSocket);
         awaitRunning();
         guest = scenario.connect(primary.uri("top"), new Model(initial));
         takeCheckpoint();

@@ -85,7 +85,7 @@ class PairIT {
         Guest.run(pair.primaryDisk.toString(), "write -P 5 0 16M", "discard 3M 1M");
         Guest.run(pair.secondaryDisk.toString(), "write -P 7 0 16M");
         Lockstep secondary = pair.startSecondary();
-        Lockstep primary = pair.startPrimary("--sync", "full");
+        Lockstep primary = pair.startPrimary("--sync", "full", "--force");
         Guest.run(primary.uri(), "write -P 6 1M 64k");
         await().atMost(Duration.ofMinutes(1))
                 .until(() -> pair.primaryStatus().get("state").asText().equals("running"));

@@ -95,7 +95,7 @@ final class PeerLinks {
 
     /// Sends a request, and returns its outcome.
     Event exchange(Action.Send send) throws InterruptedException {
-        boolean joins = send.request().equals(Message.Query.BEFORE_JOIN);
+        boolean joins = send.request() instanceof Message.Query query && query.joining();
         long size = replica.stored.size;
         try {
             Action outcome = call(send.member(), peer -> peer.peers.answer(send.request(), joins ? size : 0));

@@ -1,6 +1,7 @@
 package dev.lockstep.cluster.simulation.node;
 
 import dev.lockstep.colo.machine.Action;
+import dev.lockstep.colo.machine.DiskContent;
 import dev.lockstep.colo.machine.DiskIdentity;
 import dev.lockstep.colo.machine.Diverged;
 import dev.lockstep.colo.machine.Nonce;
@@ -149,7 +150,7 @@ final class StoredReplica {
                 Optional.of(nodeId),
                 stored.map(Action.Store::leaseNanos).orElse(0L),
                 false,
-                Optional.empty());
+                DiskContent.OWN);
     }
 
     void store(Action.Store next) throws IOException {

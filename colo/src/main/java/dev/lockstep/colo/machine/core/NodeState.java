@@ -2,13 +2,13 @@ package dev.lockstep.colo.machine.core;
 
 import dev.lockstep.colo.machine.Acknowledgement;
 import dev.lockstep.colo.machine.Advice;
+import dev.lockstep.colo.machine.DiskContent;
 import dev.lockstep.colo.machine.DiskIdentity;
 import dev.lockstep.colo.machine.DiskState;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Enrolment;
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Identity;
-import dev.lockstep.colo.machine.Message;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Ownership;
 import dev.lockstep.colo.machine.ReplicaState;
@@ -24,7 +24,6 @@ import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
-import java.util.Set;
 
 /// The part of a node's state that both protocols have.
 ///
@@ -58,9 +57,8 @@ public abstract class NodeState implements ReplicaState, Cloneable {
 
     public DiskIdentity diskIdentity;
 
-    /// The names of the disks that were blank at the start. It is empty if the disks were not examined, and from their
-    /// first session, their first promotion or a forced command on. See [BlankDisks].
-    public Optional<Set<String>> blankDisks = Optional.empty();
+    /// It is [DiskContent#OWN] from the first session, the first promotion or a forced promotion on. See [FillRule].
+    public DiskContent content = DiskContent.OWN;
 
     public Optional<DiskFailure> diskFailure = Optional.empty();
 
@@ -141,7 +139,7 @@ public abstract class NodeState implements ReplicaState, Cloneable {
         this.role = role;
         this.state = state;
         record = stored.record();
-        blankDisks = stored.blankDisks();
+        content = stored.content();
         durable = record;
         unmarkedLoss = LossMarking.atStart(stored);
         owner = stored.owner();
@@ -340,12 +338,12 @@ public abstract class NodeState implements ReplicaState, Cloneable {
 
     /// Whether the node waits for its first promotion or session, and reports what its peers have.
     public boolean isNew() {
-        return record.isEmpty() && blankDisks.isPresent() && isIdle();
+        return record.isEmpty() && content != DiskContent.OWN && isIdle();
     }
 
     @Override
-    public Optional<String> blankObstacle(Message.Known known) {
-        return hasMembers() ? Optional.empty() : BlankDisks.obstacle(this, peer, known);
+    public DiskContent content() {
+        return content;
     }
 
     @Override

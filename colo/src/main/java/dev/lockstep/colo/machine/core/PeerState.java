@@ -94,7 +94,7 @@ public class PeerState implements Cloneable {
     /// Secondary: the question for the peer's record, during role negotiation.
     public Attempt probe = Attempt.waiting(0);
 
-    /// Secondary: the last answer to that question. The node of a pair keeps one only while it is new.
+    /// Secondary: the last answer to that question. The node of a pair keeps one only while either node is new.
     public Optional<Answer> answer = Optional.empty();
 
     public Optional<Handover> handover = Optional.empty();

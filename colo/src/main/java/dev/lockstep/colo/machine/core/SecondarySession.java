@@ -1,6 +1,7 @@
 package dev.lockstep.colo.machine.core;
 
 import dev.lockstep.colo.machine.Action;
+import dev.lockstep.colo.machine.DiskContent;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Message;
@@ -81,7 +82,8 @@ public final class SecondarySession {
                 .map(it -> new Refusal(Refusal.Code.DISK_FAILED, "the secondary's disk has failed: " + it.reason()))
                 .or(() -> Optional.of(
                                 Refusal.of("the secondary has restarted since it sent its record, or has lost data"))
-                        .filter(_ -> !join.incarnation().equals(t.node.reportId)));
+                        .filter(_ -> !join.incarnation().equals(t.node.reportId)))
+                .or(() -> FillRule.refusal(t.node, join).map(Refusal::of));
     }
 
     /// Opens the target for a session whose record is durable, and answers the primary.
@@ -91,7 +93,7 @@ public final class SecondarySession {
         boolean full = join.sync() == SyncMode.FULL;
 
         t.node.allowOverwrite = false;
-        t.node.blankDisks = Optional.empty();
+        t.node.content = DiskContent.OWN;
         t.node.error = Optional.empty();
         t.peer.session = Optional.of(join.session());
         t.heard();
@@ -195,7 +197,7 @@ public final class SecondarySession {
                 wantsRole,
                 upToDate,
                 OptionalLong.of(node.stamp),
-                node.blankDisks);
+                node.content);
         return new Message.Known(
                 node.reportedRecord(),
                 node.reportId,

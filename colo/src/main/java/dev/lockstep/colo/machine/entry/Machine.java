@@ -1,6 +1,7 @@
 package dev.lockstep.colo.machine.entry;
 
 import dev.lockstep.colo.machine.Action;
+import dev.lockstep.colo.machine.DiskContent;
 import dev.lockstep.colo.machine.Enrolment;
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Message;
@@ -97,6 +98,8 @@ public final class Machine {
         }
         if (event instanceof Event.Clients(boolean present)) {
             t.clientsChanged(present);
+        } else if (event instanceof Event.Checked(DiskContent content)) {
+            t.node.content = t.node.content == DiskContent.CHECKING ? content : t.node.content;
         } else if (event instanceof Event.ReturnPathTested test) {
             ReturnPath.tested(t, test);
         } else if (t.node.state == State.FAILED) {

@@ -14,7 +14,7 @@ import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.Standing;
 import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.machine.Timing;
-import dev.lockstep.colo.machine.core.BlankDisks;
+import dev.lockstep.colo.machine.core.FillRule;
 import dev.lockstep.colo.machine.core.PeerState;
 import dev.lockstep.colo.machine.core.Requester;
 import dev.lockstep.colo.machine.core.Stamps;
@@ -205,7 +205,10 @@ final class Election {
     }
 
     private static void ask(MemberTransition t, MemberPeer member) {
-        member.probe = PeerState.Attempt.inFlight(t.send(member.name, Message.Query.RECORD_ONLY), t.nanos);
+        Message.Query query = t.node.operation instanceof MemberOperation.Founding
+                ? Message.Query.RECORD_ONLY.comparing(t.node.content)
+                : Message.Query.RECORD_ONLY;
+        member.probe = PeerState.Attempt.inFlight(t.send(member.name, query), t.nanos);
     }
 
     private static void answered(MemberTransition t, MemberPeer member, Event outcome) {
@@ -370,7 +373,7 @@ final class Election {
 
     /// Founds the volume when every member has answered that it is new too.
     private static void found(MemberTransition t, MemberPeer member, Optional<Message.Known> asNew, Event outcome) {
-        Optional<String> obstacle = asNew.flatMap(known -> BlankDisks.obstacle(t.node, member, known));
+        Optional<String> obstacle = asNew.flatMap(known -> FillRule.promotionObstacle(t.node, member, known));
         if (obstacle.isPresent()) {
             t.abort(obstacle.get());
         } else if (asNew.isEmpty()) {

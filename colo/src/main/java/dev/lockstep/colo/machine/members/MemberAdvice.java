@@ -5,7 +5,7 @@ import dev.lockstep.colo.machine.DiskState;
 import dev.lockstep.colo.machine.FailoverTo;
 import dev.lockstep.colo.machine.Order;
 import dev.lockstep.colo.machine.Role;
-import dev.lockstep.colo.machine.core.BlankDisks;
+import dev.lockstep.colo.machine.core.FillRule;
 import java.util.Optional;
 
 /// Chooses the [Advice] for a member.
@@ -31,10 +31,14 @@ final class MemberAdvice {
         if (node.isConnected()) {
             return Optional.empty();
         }
+        Optional<String> foreign = FillRule.foreignDiskAdvice(node);
+        if (foreign.isPresent()) {
+            return Advice.plain(foreign.get());
+        }
         if (node.membership.isEmpty()) {
             return Advice.plain(
                     node.record.isEmpty()
-                            ? BlankDisks.describe(node, node.members.values())
+                            ? FillRule.describe(node, node.members.values())
                                     + "for a new volume, start all members and run `lockstep colo promote` on the one whose disk has the data;"
                                     + " for an existing one, run `lockstep colo member add` on its primary"
                             : "this disk belongs to a pair; start both nodes with --peer, and run `lockstep colo member add` on the primary");

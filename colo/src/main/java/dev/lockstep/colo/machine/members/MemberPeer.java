@@ -75,7 +75,7 @@ public final class MemberPeer extends PeerState {
     /// How many sessions have been lost since the member was last equal.
     int failedSessions;
 
-    /// Whether the next session may overwrite a disk of another volume.
+    /// Whether the next session may overwrite a disk of another volume, or any other data.
     boolean force;
 
     /// Why the last session, or the attempt at one, has failed.

@@ -2,6 +2,7 @@ package dev.lockstep.colo.machine.members;
 
 import dev.lockstep.colo.machine.Action;
 import dev.lockstep.colo.machine.Advice;
+import dev.lockstep.colo.machine.DiskContent;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Identity;
@@ -98,7 +99,7 @@ final class MemberPromotion {
                 : plan.force()
                         ? t.branchByForce(plan.losesWrites() ? WriteLoss.ANY.mark(t.random()) : t.random())
                         : t.branch(t.random());
-        t.node.blankDisks = Optional.empty();
+        t.node.content = DiskContent.OWN;
         t.node.stamp = Math.max(1, t.node.stamp);
         DurableRecord next = new DurableRecord(Standing.PAIRED, identity, true, t.settings.volatileBuffers());
         return Sweep.last(t.node) == Sweep.NONE ? Sweep.storeMarkingAll(t, next, 0) : t.store(next);

@@ -1,6 +1,7 @@
 package dev.lockstep.colo.machine.members;
 
 import dev.lockstep.colo.machine.Action;
+import dev.lockstep.colo.machine.DiskContent;
 import dev.lockstep.colo.machine.Diverged;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Event;
@@ -17,6 +18,7 @@ import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.machine.SyncMode;
 import dev.lockstep.colo.machine.Timing;
 import dev.lockstep.colo.machine.core.Demotion;
+import dev.lockstep.colo.machine.core.FillRule;
 import dev.lockstep.colo.machine.core.Requester;
 import dev.lockstep.colo.machine.core.Stamps;
 import dev.lockstep.colo.machine.core.VolumeOwnership;
@@ -46,7 +48,8 @@ final class MemberSession {
     /// Takes the steps that wait for no event.
     static void proceed(MemberTransition t, MemberPeer member) {
         if (member.stage == Stage.ABSENT && t.nanos - member.retryNanos >= 0) {
-            member.await(Stage.QUERYING, t.send(member.name, Message.Query.BEFORE_JOIN));
+            Message.Query query = Message.Query.BEFORE_JOIN;
+            member.await(Stage.QUERYING, t.send(member.name, member.force ? query : query.comparing(t.node.content)));
         } else if (member.stage == Stage.FLUSHED
                 && !VolumeOwnership.isPending(t, member)
                 && !Stamps.isPending(t, member)) {
@@ -108,6 +111,11 @@ final class MemberSession {
         if (sameVolume && !mayOverwrite(t, member, known)) {
             return;
         }
+        Optional<String> obstacle = FillRule.obstacle(t.node, member, known, FillRule.RESYNC_REMEDY);
+        if (obstacle.isPresent() && !member.force) {
+            lose(t, member, obstacle.get());
+            return;
+        }
         boolean current = sameVolume
                 && t.membership().inSync().contains(member.name)
                 && !Recency.isOlder(t.node, known)
@@ -136,7 +144,7 @@ final class MemberSession {
                 known.incarnation(),
                 Optional.empty(),
                 survivor && member.equalAtSwitchover ? SyncMode.NONE : SyncMode.FULL,
-                member.force,
+                member.force || known.content() == DiskContent.EXPENDABLE,
                 ours.at(epoch),
                 Optional.of(
                         new Message.Admission(t.membership(), member.name, Sweep.last(t.node), survivor, restarted)),

@@ -3,6 +3,7 @@ package dev.lockstep.colo.machine.members;
 import dev.lockstep.colo.machine.Acknowledgement;
 import dev.lockstep.colo.machine.Advice;
 import dev.lockstep.colo.machine.CopyStatus;
+import dev.lockstep.colo.machine.DiskContent;
 import dev.lockstep.colo.machine.DiskIdentity;
 import dev.lockstep.colo.machine.Enrolment;
 import dev.lockstep.colo.machine.Event;
@@ -82,8 +83,7 @@ public final class MemberState extends NodeState {
         startedNanos = nanos;
         boolean tampered = Stamps.mayBeTampered(stored);
         // An image that has grown and is blank was probably created again in place.
-        boolean erased =
-                stored.grown() && blankDisks.filter(it -> !it.isEmpty()).isPresent();
+        boolean erased = stored.grown() && content != DiskContent.OWN;
         modifiedMillis = tampered || erased ? Recency.SUSPECT : stored.modifiedMillis();
         lastSynced = lastSynced.filter(_ -> !tampered && !stored.grown());
         membership = stored.enrolment().flatMap(Enrolment::membership);

@@ -91,7 +91,7 @@ enum AutomaticRole implements RolePolicy {
     public Remedies remedies(PairState node) {
         return new Remedies(
                 "stop and start the other node if it is a primary, and run `lockstep colo resync --force` on the node whose disk you keep",
-                "run `lockstep %s` on the node whose disk has the data; the other disk will be overwritten"
+                "run `lockstep %s` on the node whose disk has the data"
                         .formatted(node.settings.supervised() ? "vm promote" : "colo promote"),
                 "replication continues when the peer is the primary again",
                 "it gets a full resync once the peer is the primary; if the peer is a secondary with an unchanged disk,"

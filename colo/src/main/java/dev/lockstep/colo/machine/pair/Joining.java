@@ -2,6 +2,7 @@ package dev.lockstep.colo.machine.pair;
 
 import dev.lockstep.colo.machine.Action;
 import dev.lockstep.colo.machine.Claim;
+import dev.lockstep.colo.machine.DiskContent;
 import dev.lockstep.colo.machine.DiskIdentity;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Event;
@@ -22,6 +23,7 @@ import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.machine.StoredState;
 import dev.lockstep.colo.machine.SyncMode;
 import dev.lockstep.colo.machine.Timing;
+import dev.lockstep.colo.machine.core.FillRule;
 import dev.lockstep.colo.machine.core.PeerState;
 import dev.lockstep.colo.machine.core.Requester;
 import dev.lockstep.colo.machine.core.Stamps;
@@ -45,15 +47,20 @@ final class Joining {
 
     static void begin(PairTransition t, Purpose purpose, Requester requester, SyncMode sync, boolean force) {
         t.node.outdateNotice = Optional.empty();
-        t.node.blankDisks = t.node.blankDisks.filter(_ -> !force);
         Plan plan = new Plan(purpose, requester, sync, force, t.random());
+        Message.Query query = Message.Query.BEFORE_JOIN;
         t.node.operation = new PairOperation.Joining(
                 Stage.QUERYING,
-                t.send(Message.Query.BEFORE_JOIN),
+                t.send(hasConsent(t, plan) ? query : query.comparing(t.node.content)),
                 plan,
                 Optional.empty(),
                 Optional.empty(),
                 /* copiesBack= */ false);
+    }
+
+    /// Whether [FillRule] does not apply. `--sync none` confirms that the disks are equal, which a blank one disproves.
+    private static boolean hasConsent(PairTransition t, Plan plan) {
+        return plan.force() || (plan.sync() == SyncMode.NONE && !t.node.content.looksBlank());
     }
 
     /// Advances a join, and returns whether the event belonged to it.
@@ -91,6 +98,9 @@ final class Joining {
             abandon(t, operation, refusal.get());
             return;
         }
+        if (!hasConsent(t, plan) && awaitsProof(t, operation, known)) {
+            return;
+        }
         learn(t, known);
         Identity identity = plan.purpose() == Purpose.TAKEOVER
                 ? t.record().identity()
@@ -100,7 +110,7 @@ final class Joining {
                 known.incarnation(),
                 t.node.record,
                 sync,
-                force,
+                force || known.content() == DiskContent.EXPENDABLE,
                 identity,
                 Optional.empty(),
                 Optional.empty());
@@ -115,6 +125,23 @@ final class Joining {
         t.peer.confirmedNanos = t.nanos;
         t.node.operation =
                 new PairOperation.Joining(Stage.JOINING, t.send(join), plan, Optional.of(join), lastSynced, copiesBack);
+    }
+
+    /// Ends a join that [FillRule] does not allow, and returns whether it has. A primary that is starting would exit,
+    /// so
+    /// it asks again until the peer's disk has been read.
+    private static boolean awaitsProof(PairTransition t, PairOperation.Joining operation, Message.Known known) {
+        Plan plan = operation.plan();
+        boolean isStarting = plan.purpose() == Purpose.START;
+        Optional<String> obstacle =
+                FillRule.obstacle(t.node, t.peer, known, isStarting ? FillRule.OPTION_REMEDY : FillRule.RESYNC_REMEDY);
+        if (obstacle.isPresent() && isStarting && known.content().isPending()) {
+            t.report(obstacle.get());
+            begin(t, plan.purpose(), plan.requester(), plan.sync());
+        } else {
+            obstacle.ifPresent(reason -> abandon(t, operation, reason));
+        }
+        return obstacle.isPresent();
     }
 
     /// Whether a primary may resynchronise at its start: after its disk has grown, or after a crash if it reconnects
@@ -158,7 +185,7 @@ final class Joining {
                     + " secondary that this disk had, or --force if there is no other");
         }
         if (!(decision instanceof JoinDecision.Refuse refuse)) {
-            return t.node.blankObstacle(known).filter(_ -> sync != SyncMode.UNSPECIFIED);
+            return Optional.empty();
         }
         t.node.splitBrain = refuse.splitBrain();
         boolean unknown = t.settings.rejoins() && t.node.record.isPresent() && !t.node.knowsDisk();
@@ -271,7 +298,7 @@ final class Joining {
         t.node.lastSynced = operation.lastSynced();
         t.node.splitBrain = false;
         t.node.tampered = false;
-        t.node.blankDisks = Optional.empty();
+        t.node.content = DiskContent.OWN;
         t.node.diskIdentity = DiskIdentity.SAME;
         t.node.error = Optional.empty();
         t.heard();

@@ -10,7 +10,7 @@ import dev.lockstep.colo.machine.Mode;
 import dev.lockstep.colo.machine.Order;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.State;
-import dev.lockstep.colo.machine.core.BlankDisks;
+import dev.lockstep.colo.machine.core.FillRule;
 import dev.lockstep.colo.machine.core.PeerState;
 import dev.lockstep.colo.machine.core.ReturnPath;
 import java.util.List;
@@ -95,14 +95,24 @@ final class PairAdvice {
         if (node.isConnected()) {
             return Optional.empty();
         }
+        Optional<String> foreign = FillRule.foreignDiskAdvice(node);
+        if (foreign.isPresent()) {
+            return Advice.plain(foreign.get());
+        }
         RolePolicy.Remedies remedies = node.policy().remedies(node);
         if (node.record.isEmpty()) {
             // A node with a fixed role does not know its peer.
-            String facts = node.policy().reclaimsRole() ? BlankDisks.describe(node, List.of(node.peer)) : "";
+            String facts = node.policy().reclaimsRole() ? FillRule.describe(node, List.of(node.peer)) : "";
             return Advice.plain(facts + remedies.newPair());
         }
         if (node.record.get().role() == Role.PRIMARY && !node.policy().reclaimsRole()) {
             return Advice.plain(remedies.absentPrimary());
+        }
+        if (RoleNegotiation.hasNewPeer(node)) {
+            return Optional.of(failover(
+                    node,
+                    "the peer has no state file, and does not become the primary. Restart it with its own disk, with a"
+                            + " blank one, or with --force to give its data up"));
         }
         return Optional.of(failover(
                 node,

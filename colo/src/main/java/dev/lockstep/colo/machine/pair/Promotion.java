@@ -3,6 +3,7 @@ package dev.lockstep.colo.machine.pair;
 import dev.lockstep.colo.machine.Action;
 import dev.lockstep.colo.machine.Advice;
 import dev.lockstep.colo.machine.Claim;
+import dev.lockstep.colo.machine.DiskContent;
 import dev.lockstep.colo.machine.DiskIdentity;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Event;
@@ -49,8 +50,8 @@ public final class Promotion {
         start(t, requester, plan, order.force() ? Claim.Terms.IN_ANY_CASE : Claim.Terms.UNLESS_TAKEN);
     }
 
-    /// Promotes a disk that was never in a pair, and whose peer was not either.
-    static void promoteFirst(PairTransition t, Requester requester) {
+    /// Promotes the only copy: a new disk or a former primary, whose peer has no record.
+    static void promoteOnlyCopy(PairTransition t, Requester requester) {
         start(t, requester, new Plan(FailoverTo.LATEST, Trigger.NEGOTIATION, false, false), Claim.Terms.UNLESS_TAKEN);
     }
 
@@ -245,7 +246,7 @@ public final class Promotion {
         }
         if (t.node.record.isEmpty()
                 || (operation.plan().force() && operation.plan().trigger() == Trigger.OPERATOR)) {
-            t.node.blankDisks = Optional.empty();
+            t.node.content = DiskContent.OWN;
         }
         Identity identity = t.branch(operation.plan().losesWrites() ? WriteLoss.ANY.mark(t.random()) : t.random());
         if (standing == Standing.PAIRED) {

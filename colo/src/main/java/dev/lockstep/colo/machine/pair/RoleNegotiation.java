@@ -2,6 +2,7 @@ package dev.lockstep.colo.machine.pair;
 
 import dev.lockstep.colo.machine.Action;
 import dev.lockstep.colo.machine.Advice;
+import dev.lockstep.colo.machine.DiskContent;
 import dev.lockstep.colo.machine.DiskIdentity;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Event;
@@ -17,6 +18,7 @@ import dev.lockstep.colo.machine.Standing;
 import dev.lockstep.colo.machine.StartDecision;
 import dev.lockstep.colo.machine.SyncMode;
 import dev.lockstep.colo.machine.Timing;
+import dev.lockstep.colo.machine.core.FillRule;
 import dev.lockstep.colo.machine.core.PeerState;
 import dev.lockstep.colo.machine.core.Requester;
 import java.util.Optional;
@@ -42,9 +44,11 @@ final class RoleNegotiation {
         if (event.ends(t.peer.probe.call())) {
             t.peer.probe = PeerState.Attempt.waiting(t.nanos);
             if (isUndecided(t)) {
+                t.peer.answer = PeerState.Answer.of(event, t.nanos).filter(RoleNegotiation::isOfNewNode);
                 probed(t, event);
             } else if (t.node.isNew()) {
                 t.peer.answer = PeerState.Answer.of(event, t.nanos).or(() -> t.peer.answer);
+                leaveRoleToOnlyCopy(t, event);
             }
             return true;
         }
@@ -64,6 +68,28 @@ final class RoleNegotiation {
         return true;
     }
 
+    private static boolean isOfNewNode(PeerState.Answer answer) {
+        return answer.known().filter(it -> it.record().isEmpty()).isPresent();
+    }
+
+    /// Whether a former primary has found that its peer has no record.
+    static boolean hasNewPeer(PairState node) {
+        return node.record.filter(it -> it.role() == Role.PRIMARY).isPresent()
+                && node.peer.answer.filter(RoleNegotiation::isOfNewNode).isPresent();
+    }
+
+    /// Asks the secondary of a cleanly stopped pair to take over, because this blank node has replaced its primary.
+    private static void leaveRoleToOnlyCopy(PairTransition t, Event outcome) {
+        if (outcome instanceof Event.Replied(long _, Message.Known known)
+                && t.node.content.looksBlank()
+                && t.peer.handover.isEmpty()
+                && known.details().filter(Message.Details::upToDate).isPresent()) {
+            known.record()
+                    .filter(it -> it.standing() == Standing.FOLLOWING && !it.open())
+                    .ifPresent(it -> PairDemotion.requestTakeOver(t, Requester.SELF, Message.TakeOver.from(it)));
+        }
+    }
+
     /// Whether a secondary without a session may have to take the primary role or to hand it over.
     private static boolean isUndecided(PairTransition t) {
         return t.node.role == Role.SECONDARY
@@ -81,7 +107,10 @@ final class RoleNegotiation {
         if ((isUndecided(t) || t.node.isNew())
                 && t.peer.probe.call() == 0
                 && t.nanos - t.peer.probe.triedNanos() >= Timing.PROBE_NANOS) {
-            t.peer.probe = PeerState.Attempt.inFlight(t.send(Message.Query.RECORD_ONLY), t.nanos);
+            Message.Query query = Message.Query.RECORD_ONLY;
+            boolean mayResume = !t.node.isNew() && t.record().role() == Role.PRIMARY;
+            long call = t.send(mayResume ? query.comparing(t.node.content) : query);
+            t.peer.probe = PeerState.Attempt.inFlight(call, t.nanos);
         }
     }
 
@@ -121,10 +150,19 @@ final class RoleNegotiation {
             t.report("this disk is at an older checkpoint than the peer's, so it does not become the primary again;"
                     + " run `lockstep colo failover --to latest` on the peer");
         } else if (StartDecision.isPrimaryAgain(ours, known.record())) {
-            t.node.blankObstacle(known)
-                    .filter(_ -> !t.node.allowOverwrite)
+            // A node serves its own disk even if it may not fill the peer's.
+            FillRule.obstacle(t.node, t.peer, known, "run `lockstep colo promote --to latest --force`")
+                    .filter(_ -> t.node.content != DiskContent.OWN && !t.node.allowOverwrite)
                     .ifPresentOrElse(t::report, () -> resume(t, known));
+        } else if (t.node.content == DiskContent.OWN && hasNoCopy(known)) {
+            Promotion.promoteOnlyCopy(t, Requester.SELF);
         }
+    }
+
+    /// Whether the peer has lost its record, and with its disk any write that this node lacks.
+    private static boolean hasNoCopy(Message.Known peer) {
+        return peer.record().isEmpty()
+                && (peer.content().looksBlank() || peer.content() == DiskContent.EXPENDABLE || peer.allowOverwrite());
     }
 
     private static void resume(PairTransition t, Message.Known known) {
@@ -176,7 +214,7 @@ final class RoleNegotiation {
 
     /// Begins the first promotion of a disk that was never in a pair.
     private static void beginFirstPromotion(PairTransition t, Requester requester) {
-        long call = t.send(Message.Query.RECORD_ONLY);
+        long call = t.send(Message.Query.RECORD_ONLY.comparing(t.node.content));
         t.node.operation = new PairOperation.Negotiating(PairOperation.Negotiating.Stage.FOUNDING, call, requester);
     }
 
@@ -189,8 +227,9 @@ final class RoleNegotiation {
     private static void found(PairTransition t, Requester requester, Event outcome) {
         if (outcome instanceof Event.Replied(long _, Message.Known known)
                 && known.record().isEmpty()) {
-            t.node.blankObstacle(known)
-                    .ifPresentOrElse(reason -> t.reject(requester, reason), () -> Promotion.promoteFirst(t, requester));
+            FillRule.promotionObstacle(t.node, t.peer, known)
+                    .ifPresentOrElse(
+                            reason -> t.reject(requester, reason), () -> Promotion.promoteOnlyCopy(t, requester));
         } else {
             t.reject(
                     requester,

@@ -150,6 +150,9 @@ final class SecondarySide {
                         .filter(record -> primary.descendsFrom(record.identity()))
                         .isPresent()) {
                     outdate(t, requester);
+                } else if (t.node.record.isEmpty() && t.node.content.isProtected()) {
+                    // No join can end the primary's wait soon, and a node without a record is not promoted over it.
+                    t.accept(requester);
                 } else {
                     t.reject(
                             requester,

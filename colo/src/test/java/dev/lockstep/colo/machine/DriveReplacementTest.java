@@ -1,0 +1,106 @@
+package dev.lockstep.colo.machine;
+
+import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+
+import dev.lockstep.block.Rounds;
+import dev.lockstep.block.Seeds;
+import dev.lockstep.colo.machine.core.NodeState;
+import java.util.Arrays;
+import java.util.EnumMap;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.EnumSource;
+
+/// Simulates a stopped pair in which one node gets another drive, with or without its state file.
+class DriveReplacementTest {
+    private static final int HISTORIES = Math.ceilDiv(Rounds.of("lockstep.histories", 100_000), 1_600);
+    private static final int FOREIGN_DATA = 1_000_000;
+    private static final int TICKS_MAX = 100;
+    private static final String IS_KEPT = "a drive is not overwritten until it is known to be blank";
+    private static final String IS_FILLED = "the pair is in sync again once faults end";
+
+    /// Nodes whose check of the new drive has a fixed result, with the rule that each breaks.
+    enum Defect implements Mutation {
+        TAKES_DATA_FOR_BLANK(DiskContent.BLANK, IS_KEPT),
+        TAKES_BLANK_FOR_DATA(DiskContent.DATA, IS_FILLED);
+
+        final DiskContent result;
+        final String rule;
+
+        Defect(DiskContent result, String rule) {
+            this.result = result;
+            this.rule = rule;
+        }
+
+        @Override
+        public Event before(NodeState node, Event event) {
+            return event instanceof Event.Checked ? new Event.Checked(result) : event;
+        }
+    }
+
+    @Test
+    void a_blank_drive_is_filled_without_a_command_and_a_foreign_one_only_by_force() {
+        for (int history = 0; history < HISTORIES; history++) {
+            long seed = Seeds.get() + history;
+            assertDoesNotThrow(() -> replaceDrive(seed, Mutation.NONE), () -> "-Dlockstep.seed=" + seed);
+        }
+    }
+
+    @ParameterizedTest
+    @EnumSource
+    void a_defect_is_detected(Defect defect) {
+        Violation violation = assertThrows(Violation.class, () -> {
+            for (int history = 0; history < 100; history++) {
+                replaceDrive(Seeds.get() + history, defect);
+            }
+        });
+        assertEquals(defect.rule, violation.getMessage());
+    }
+
+    private static void replaceDrive(long seed, Mutation mutation) {
+        PairWorld world =
+                new PairWorld(seed, mutation, new EnumMap<>(Probe.class), HISTORIES == 1 ? System.out::println : null);
+        UnattendedPair pair = world.unattendedPair();
+        writeAndStop(pair);
+        PairHost victim = world.chance(50) ? world.a : world.b;
+        PairHost other = world.peer(victim);
+        int[] data = other.contents();
+        boolean isBlank = world.chance(50);
+        victim.replaceDrive(isBlank ? 0 : FOREIGN_DATA, /* keepsState= */ world.chance(50));
+        int[] found = victim.contents();
+
+        requireUnchanged(pair, victim, found);
+        victim.step(new Event.Checked(isBlank ? DiskContent.BLANK : DiskContent.DATA));
+        if (!isBlank) {
+            requireUnchanged(pair, victim, found);
+            pair.scheduler().operator.command(other, new Order.Resync(true));
+        }
+        pair.recover();
+        Invariants.require(Arrays.equals(victim.contents(), data), "the new drive has the data of the only copy");
+    }
+
+    private static void writeAndStop(UnattendedPair pair) {
+        PairWorld world = pair.world();
+        pair.startPair();
+        world.faultFree = true;
+        while (Arrays.stream(world.a.disk).allMatch(it -> it == 0) || !world.a.writes.isEmpty()) {
+            pair.scheduler().workload.issueWrite(world.a);
+            pair.scheduler().runWithoutFaults();
+        }
+        for (PairHost host : world.hosts) {
+            pair.scheduler().operator.stop(host);
+            while (host.isUp()) {
+                pair.scheduler().runWithoutFaults();
+            }
+        }
+    }
+
+    private static void requireUnchanged(UnattendedPair pair, PairHost host, int[] content) {
+        for (int tick = 0; tick < TICKS_MAX; tick++) {
+            pair.tick();
+            Invariants.require(Arrays.equals(host.disk, content), IS_KEPT);
+        }
+    }
+}
