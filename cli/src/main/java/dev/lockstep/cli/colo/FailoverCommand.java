@@ -28,7 +28,8 @@ import picocli.CommandLine.Spec;
                     + " committed to the disk while the guest runs. The command waits for that if they are in memory.",
             "",
             "Without --force it is rejected if the secondary is outdated or inconsistent, restarted during a session, or is"
-                    + " still connected to its primary.",
+                    + " still connected to its primary. Without an arbiter, it is also rejected if the primary may have"
+                    + " continued alone, as with --on-peer-loss continue.",
             "",
             "In a new volume, run `colo promote` once on the node that has the data. Each other disk must be blank"
                     + " or a copy of it. With --force, the disks of the nodes that are running are overwritten whatever they hold."
