@@ -327,7 +327,7 @@ public record PairCommands(Supplier<Side> side) {
     /// even if that guest has not connected yet.
     private FailoverTo managersTarget() {
         Status status = side.get().status();
-        boolean colo = status.health() != null && status.health().mode() == Mode.COLO;
+        boolean colo = status.health() == null || status.health().mode() == Mode.COLO;
         return colo && status.generation() != null
                 ? FailoverTo.CHECKPOINT
                 : side.get().defaultFailoverTarget();

@@ -1,5 +1,6 @@
 package dev.lockstep.it.vm;
 
+import com.fasterxml.jackson.databind.node.ObjectNode;
 import static org.awaitility.Awaitility.await;
 
 import com.fasterxml.jackson.databind.JsonNode;
@@ -150,8 +151,12 @@ final class VmHost implements AutoCloseable {
 
     /// Runs a command of the host's monitor.
     JsonNode execute(String command) throws IOException, InterruptedException {
+        return execute(command, Json.object());
+    }
+
+    JsonNode execute(String command, ObjectNode arguments) throws IOException, InterruptedException {
         try (QmpClient client = connect(new QmpClient.Listener() {})) {
-            return client.execute(command, Json.object(), TIMEOUT);
+            return client.execute(command, arguments, TIMEOUT);
         }
     }
 
