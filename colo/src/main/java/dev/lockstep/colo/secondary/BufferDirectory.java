@@ -52,7 +52,13 @@ final class BufferDirectory implements DurableBuffers.Files {
             throw failure(e);
         }
         PageCache.evict(file);
-        device = FileDevice.open(FileOptions.of(file));
+        try {
+            device = FileDevice.open(FileOptions.of(file));
+        } catch (BlockException e) {
+            String shared =
+                    "cannot keep buffers in %s: another node uses it; give each node its own --buffers directory";
+            throw FileErrors.isLockConflict(e) ? new BlockException(e.kind(), shared.formatted(directory), e) : e;
+        }
         opened.put(name, device);
         return decorator.apply(device);
     }

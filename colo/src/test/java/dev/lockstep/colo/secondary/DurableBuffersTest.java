@@ -208,6 +208,16 @@ class DurableBuffersTest implements SecondaryStack.Listener {
         return stack;
     }
 
+    @Test
+    void a_second_node_cannot_use_the_same_directory() throws BlockException {
+        try (BufferDirectory first = new BufferDirectory(directory, null, file -> file);
+                BufferDirectory second = new BufferDirectory(directory, null, file -> file)) {
+            BlockDevice _ = first.open("a.hidden.map");
+            BlockException refusal = assertThrows(BlockException.class, () -> second.open("a.hidden.map"));
+            assertTrue(String.valueOf(refusal.getMessage()).contains("its own --buffers"), refusal::toString);
+        }
+    }
+
     private SecondaryStack restart(BlockDevice disk, Identity checkpoint) throws BlockException {
         DurableBuffers buffers = DurableBuffers.open(new BufferDirectory(directory, null, file -> file));
         SecondaryStack stack =

@@ -1,9 +1,9 @@
 package dev.lockstep.it.vm;
 
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import static org.awaitility.Awaitility.await;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.Ports;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.PairTls;

@@ -109,7 +109,9 @@ class VmSupervisorIT {
 
         primary.node().crash();
         b.awaitStatus(status -> status.path("cause").asText().contains("not connected"));
-        QmpException refused = assertThrows(QmpException.class, () -> b.execute("colo-failover", Json.object().put("to", "checkpoint")));
+        QmpException refused = assertThrows(
+                QmpException.class,
+                () -> b.execute("colo-failover", Json.object().put("to", "checkpoint")));
         assertTrue(refused.description().contains("keeps the later writes"), refused::description);
         assertEquals("boot", b.execute("vm-failover").path("origin").asText());
     }
