@@ -208,7 +208,8 @@ class AdvisedCommandsTest {
 
     /// `--keep` also stands for the options that begin with `--keep-`.
     private static boolean hasOption(CommandLine command, String option) {
-        return command.getCommandSpec().optionsMap().keySet().stream()
+        return command.getCommandSpec().negatedOptionsMap().containsKey(option)
+                || command.getCommandSpec().optionsMap().keySet().stream()
                         .anyMatch(it -> it.equals(option) || (option.equals("--keep") && it.startsWith("--keep-")))
                 || command.getSubcommands().values().stream().anyMatch(it -> hasOption(it, option));
     }

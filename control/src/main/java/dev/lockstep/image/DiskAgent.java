@@ -4,13 +4,16 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.FileCalls;
+import dev.lockstep.block.file.FileErrors;
+import dev.lockstep.block.file.ImageIdentity;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.open.OptionReader;
 import dev.lockstep.block.open.Options;
-import dev.lockstep.image.switches.ImagePlace;
 import dev.lockstep.nbd.tls.TlsCredentials;
 import dev.lockstep.qmp.QmpServer;
 import java.io.Closeable;
+import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.Set;
@@ -48,12 +51,20 @@ public interface DiskAgent extends Closeable {
     /// directory if the image is not a regular file.
     ///
     /// @hidden
-    static Path defaultBitmap(String volume, Path image) {
+    static Path defaultBitmap(String volume, Path image) throws BlockException {
         if (Files.isRegularFile(image)) {
             return Path.of(image + BITMAP_SUFFIX);
         }
         boolean isDevice = Files.exists(image) && !Files.isDirectory(image);
-        String key = isDevice ? ImagePlace.of(image.toAbsolutePath().toString()).identity() : image.toString();
+        String key;
+        try {
+            key = isDevice ? FileCalls.call(() -> ImageIdentity.of(image)) : image.toString();
+        } catch (IOException e) {
+            throw new BlockException(
+                    BlockException.Kind.IO,
+                    "cannot identify %s to find its bitmap: %s. Pass log=FILE".formatted(image, FileErrors.reason(e)),
+                    e);
+        }
         return StateDirectories.of("agent")
                 .getFirst()
                 .resolve("%s-%s.repagent".formatted(volume, UUID.nameUUIDFromBytes(key.getBytes(UTF_8))));

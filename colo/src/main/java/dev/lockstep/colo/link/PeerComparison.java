@@ -12,11 +12,24 @@ import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
 
 /// A comparison of a peer's disks with this node's. It runs in the background, and outlasts the query that began it.
-///
-/// @param subject the peer's answer to that query
-record PeerComparison(Message.Known subject, CompletableFuture<DiskContent> result) {
+final class PeerComparison {
     /// How long a query waits. The state machine defers an operator's commands meanwhile.
     private static final long WAIT_SECONDS = 5;
+
+    /// The peer's answer to that query.
+    private final Message.Known subject;
+
+    private final CompletableFuture<DiskContent> result;
+
+    private PeerComparison(Message.Known subject, CompletableFuture<DiskContent> result) {
+        this.subject = subject;
+        this.result = result;
+    }
+
+    /// Returns the result for a peer whose data the operator has given up.
+    static PeerComparison waived(Message.Known subject) {
+        return new PeerComparison(subject, CompletableFuture.completedFuture(DiskContent.EXPENDABLE));
+    }
 
     static PeerComparison start(
             Message.Known subject, Set<String> disks, PeerConnection.Host host, LinkProtocol.PieceReader peer) {

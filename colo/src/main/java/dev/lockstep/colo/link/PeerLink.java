@@ -4,7 +4,6 @@ import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.colo.machine.DiskContent;
 import dev.lockstep.colo.machine.Message;
-import dev.lockstep.colo.machine.core.FillRule;
 import dev.lockstep.colo.protocol.LinkProtocol;
 import dev.lockstep.qmp.ErrorClass;
 import dev.lockstep.qmp.Json;
@@ -17,7 +16,6 @@ import java.util.HashMap;
 import java.util.HashSet;
 import java.util.Map;
 import java.util.Set;
-import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicReference;
@@ -109,11 +107,11 @@ final class PeerLink implements AutoCloseable {
                             .formatted(peer.monitor(), theirs.name(), ours.name()));
         }
         Message.Known known = (Message.Known) LinkProtocol.decodeReply(query, value);
-        if (query.source().isPresent() && !FillRule.allows(query.source().get(), known)) {
+        if (query.source().isPresent() && !query.source().get().mayFill(known)) {
             DiskContent found = examine(query.source().get(), known, value);
             known = (Message.Known)
                     LinkProtocol.decodeReply(query, LinkProtocol.withContent((ObjectNode) value, found));
-            if (!FillRule.allows(query.source().get(), known)) {
+            if (!query.source().get().mayFill(known)) {
                 // No join follows, and a peer that may not be overwritten keeps its size.
                 return known;
             }
@@ -154,7 +152,7 @@ final class PeerLink implements AutoCloseable {
     /// Counts the disks of the peer's present process as expendable.
     void giveUpData() throws IOException, InterruptedException {
         Message.Known known = (Message.Known) query(Message.Query.RECORD_ONLY);
-        replaceComparison(new PeerComparison(known, CompletableFuture.completedFuture(DiskContent.EXPENDABLE)));
+        replaceComparison(PeerComparison.waived(known));
     }
 
     private void replaceComparison(@Nullable PeerComparison next) {

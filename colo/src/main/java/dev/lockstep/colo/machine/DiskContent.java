@@ -18,6 +18,18 @@ public enum DiskContent {
     /// Only from a comparison: this node has all of the peer's data, or a forced first promotion has given that up.
     EXPENDABLE;
 
+    /// Whether disks with this content may be copied over those of a peer.
+    public boolean mayFill(Message.Known target) {
+        return target.allowOverwrite()
+                || switch (target.content()) {
+                    case OWN -> this == OWN;
+                    // A peer with a record may have further disks, which are its own.
+                    case BLANK -> this == OWN || target.record().isEmpty();
+                    case EXPENDABLE -> true;
+                    case CHECKING, DATA, COMPARING -> false;
+                };
+    }
+
     /// Whether a check or a comparison is still running.
     public boolean isPending() {
         return this == CHECKING || this == COMPARING;

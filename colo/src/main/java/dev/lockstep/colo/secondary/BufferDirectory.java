@@ -55,9 +55,14 @@ final class BufferDirectory implements DurableBuffers.Files {
         try {
             device = FileDevice.open(FileOptions.of(file));
         } catch (BlockException e) {
-            String shared =
-                    "cannot keep buffers in %s: another node uses it; give each node its own --buffers directory";
-            throw FileErrors.isLockConflict(e) ? new BlockException(e.kind(), shared.formatted(directory), e) : e;
+            if (!FileErrors.isLockConflict(e)) {
+                throw e;
+            }
+            throw new BlockException(
+                    e.kind(),
+                    "cannot keep buffers in %s: another node uses it; give each node its own --buffers directory"
+                            .formatted(directory),
+                    e);
         }
         opened.put(name, device);
         return decorator.apply(device);

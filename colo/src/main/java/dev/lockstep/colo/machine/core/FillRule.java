@@ -23,21 +23,9 @@ public final class FillRule {
 
     private FillRule() {}
 
-    /// Whether disks with the content `source` may be copied over those of a peer.
-    public static boolean allows(DiskContent source, Message.Known target) {
-        return target.allowOverwrite()
-                || switch (target.content()) {
-                    case OWN -> source == DiskContent.OWN;
-                    // A peer with a record may have further disks, which are its own.
-                    case BLANK -> source == DiskContent.OWN || target.record().isEmpty();
-                    case EXPENDABLE -> true;
-                    case CHECKING, DATA, COMPARING -> false;
-                };
-    }
-
     /// Returns why this node's disks may not be copied over those of a peer.
     public static Optional<String> obstacle(NodeState node, PeerState peer, Message.Known known, String remedy) {
-        if (allows(node.content, known)) {
+        if (node.content.mayFill(known)) {
             return Optional.empty();
         }
         String disk = "the disk of " + title(peer);

@@ -128,8 +128,7 @@ final class Joining {
     }
 
     /// Ends a join that [FillRule] does not allow, and returns whether it has. A primary that is starting would exit,
-    /// so
-    /// it asks again until the peer's disk has been read.
+    /// so it asks again until the peer's disk has been read.
     private static boolean awaitsProof(PairTransition t, PairOperation.Joining operation, Message.Known known) {
         Plan plan = operation.plan();
         boolean isStarting = plan.purpose() == Purpose.START;
