@@ -290,9 +290,8 @@ final class Joining {
         }
         t.peer.session = Optional.of(session);
         t.node.ending = PeerLoss.Ending.UNANNOUNCED;
-        if (!t.settings.arbitrated() && PeerLoss.holdsOnSilence(t.node)) {
-            // No answer is needed. Without the notice, a failover only needs force.
-            long _ = t.send(new Message.WillHold(session));
+        if (!trustsOperator(operation)) {
+            announceHold(t);
         }
         t.node.lastSynced = operation.lastSynced();
         t.node.splitBrain = false;
@@ -303,6 +302,19 @@ final class Joining {
         t.heard();
         t.node.operation =
                 operation.at(Stage.ATTACHING, t.start(ticket -> new Action.Attach(ticket, Member.PEER, session)));
+    }
+
+    /// Whether a join makes the secondary promotable on the operator's word. Until this node has stored the join, it
+    /// may restart with a record that lets it serve alone.
+    private static boolean trustsOperator(PairOperation.Joining operation) {
+        return operation.plan().purpose() == Purpose.START && operation.plan().sync() == SyncMode.NONE;
+    }
+
+    /// Notifies the secondary if writes will wait for it. Without that notice, a failover only needs force.
+    private static void announceHold(PairTransition t) {
+        if (!t.settings.arbitrated() && PeerLoss.holdsOnSilence(t.node)) {
+            long _ = t.send(new Message.WillHold(t.peer.session.orElseThrow()));
+        }
     }
 
     private static void advance(PairTransition t, PairOperation.Joining operation) {
@@ -325,6 +337,9 @@ final class Joining {
                 if (full && t.node.diskFailure.isPresent()) {
                     abandon(t, operation, t.node.error().orElseThrow());
                     return;
+                }
+                if (trustsOperator(operation)) {
+                    announceHold(t);
                 }
                 boolean partial = operation.lastSynced().isPresent();
                 t.become(
