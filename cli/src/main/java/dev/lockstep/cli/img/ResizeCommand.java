@@ -53,7 +53,7 @@ final class ResizeCommand implements Callable<Integer> {
     public Integer call() throws IOException {
         Preallocation how = NewLength.preallocation(preallocation);
         ImageSpec spec = image.spec();
-        NamedImage.check(spec, Use.WRITE);
+        NamedImage.check(spec, shrink ? Use.WRITE : Use.GROW);
         // Growing a raw disk on GlusterFS or Ceph does not harm its other clients.
         Registry drivers = !shrink && "raw".equals(spec.format()) ? Drivers.all(spec.objects()) : Images.drivers(spec);
         try (OpenImage opened =

@@ -41,6 +41,8 @@ public final class NamedImage {
         SERVE,
         /// Changes it as [#WRITE] does, but as the node of a pair, which owns its state.
         REPLICATE,
+        /// Grows it. That fails as [#WRITE] does, except for the image of a pair, whose node adopts the new size.
+        GROW,
         /// Commits it, or changes its metadata. That fails like a write, unless it is a backing image of the disk.
         MAINTAIN,
         /// Replaces its content. The command has passed all of its checks.
@@ -140,10 +142,11 @@ public final class NamedImage {
     public static void check(Options tree, Use use) throws BlockException {
         try {
             String given = ImagePlace.locate(tree);
-            if (use == Use.SERVE) {
-                ReplicaState.requireOutsidePair(tree);
-            } else if (use == Use.WRITE || use == Use.EDIT) {
-                ReplicaState.requireNone(tree);
+            switch (use) {
+                case SERVE -> ReplicaState.requireOutsidePair(tree);
+                case GROW -> ReplicaState.requireOutsideQuorum(tree);
+                case WRITE, EDIT -> ReplicaState.requireNone(tree);
+                case READ, REPLICATE, MAINTAIN, OVERWRITE -> {}
             }
             boolean writes = use != Use.READ && use != Use.OVERWRITE;
             NamedImage image = new NamedImage(SwitchStore.HOST, given, Start.NONE, !writes);
@@ -156,7 +159,7 @@ public final class NamedImage {
             } else if (use != Use.MAINTAIN || image.overlay() == null) {
                 Current _ = image.resolve();
             }
-            if (use == Use.WRITE || use == Use.SERVE) {
+            if (use == Use.WRITE || use == Use.SERVE || use == Use.GROW) {
                 BaseRule.check(tree, List.of());
             }
         } catch (IOException e) {

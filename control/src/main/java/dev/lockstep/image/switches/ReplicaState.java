@@ -65,6 +65,11 @@ public final class ReplicaState {
     /// instead, because it may export the child to the quorum.
     public static void requireNone(Options image) throws BlockException {
         requireOutsidePair(image);
+        requireOutsideQuorum(image);
+    }
+
+    /// Fails if an image is the child of a quorum.
+    static void requireOutsideQuorum(Options image) throws BlockException {
         Optional<String> file = findBeside(image, LocalSite.SUFFIX);
         if (file.isPresent()) {
             throw new BlockException(

@@ -19,7 +19,9 @@ import dev.lockstep.nbd.client.RemoteOptions;
 import java.io.IOException;
 import java.io.RandomAccessFile;
 import java.nio.ByteBuffer;
+import java.nio.channels.FileChannel;
 import java.nio.file.Path;
+import java.nio.file.StandardOpenOption;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Arrays;
@@ -120,13 +122,10 @@ class GroupIT {
                     "16M");
             Tool.succeed("img", "resize", directory.resolve(node + "1.qcow2").toString(), "40M");
         }
-        Tool.succeed(
-                "io",
-                "-f",
-                "raw",
-                "-c",
-                "write -P 9 1M 4k",
-                directory.resolve("p0.raw").toString());
+        // Another program modifies an image too.
+        try (FileChannel file = FileChannel.open(directory.resolve("p0.raw"), StandardOpenOption.WRITE)) {
+            file.write(block(9), 1 << 20);
+        }
         List<Long> longer = List.of(16L << 20, 40L << 20, SIZES.getLast());
         Lockstep _ = startSecondary(far, durable);
         for (RemoteDevice disk : attach(startPrimary(near), longer)) {
