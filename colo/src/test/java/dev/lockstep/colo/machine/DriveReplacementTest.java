@@ -3,17 +3,19 @@ package dev.lockstep.colo.machine;
 import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.colo.machine.core.NodeState;
 import java.util.Arrays;
 import java.util.EnumMap;
+import java.util.Optional;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.EnumSource;
 
-/// Simulates a stopped pair in which one node gets another drive, with or without its state file.
+/// Simulates a pair in which one node gets another drive, with or without its state file.
 class DriveReplacementTest {
     private static final int HISTORIES = Math.ceilDiv(Rounds.of("lockstep.histories", 100_000), 1_600);
     private static final int FOREIGN_DATA = 1_000_000;
@@ -57,6 +59,26 @@ class DriveReplacementTest {
             }
         });
         assertEquals(defect.rule, violation.getMessage());
+    }
+
+    @Test
+    void held_writes_continue_as_soon_as_the_peer_returns_with_a_blank_drive() {
+        for (int history = 0; history < HISTORIES; history++) {
+            long seed = Seeds.get() + history;
+            PairWorld world = new PairWorld(seed, Mutation.NONE, new EnumMap<>(Probe.class), null);
+            UnattendedPair pair = world.unattendedPair();
+            pair.startPair();
+            world.faultFree = true;
+            world.crash(world.b, /* power= */ true);
+            world.a.step(new Event.LinkLost(Optional.empty(), "the secondary has crashed"));
+            world.b.replaceDrive(0, /* keepsState= */ false);
+            world.b.content = DiskContent.BLANK;
+            long returned = world.nanos();
+            while (world.a.up().holdsWrites() && world.a.up().onPeerLoss() == OnPeerLoss.WAIT) {
+                assertTrue(world.nanos() - returned < Timing.REJOIN_NANOS, () -> "-Dlockstep.seed=" + seed);
+                pair.tick();
+            }
+        }
     }
 
     private static void replaceDrive(long seed, Mutation mutation) {

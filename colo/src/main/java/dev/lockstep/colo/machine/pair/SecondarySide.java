@@ -150,8 +150,8 @@ final class SecondarySide {
                         .filter(record -> primary.descendsFrom(record.identity()))
                         .isPresent()) {
                     outdate(t, requester);
-                } else if (t.node.record.isEmpty() && t.node.content.isProtected()) {
-                    // No join can end the primary's wait soon, and a node without a record is not promoted over it.
+                } else if (t.node.record.isEmpty()) {
+                    // A node without a record is not promoted over the primary, whose held writes need not wait.
                     t.accept(requester);
                 } else {
                     t.reject(
