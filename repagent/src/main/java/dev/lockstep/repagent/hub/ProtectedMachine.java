@@ -69,7 +69,11 @@ final class ProtectedMachine implements Closeable {
         this.verifier = new Verifier(name, disks);
         this.failover = new Failover(name, disks, progress, clients, changing, this::unlockAndReport, this::agents);
         this.agents = new AgentConnections(name, disks, progress, changing, this::unlockAndReport, failover);
-        space.setExceptions(disks.kept()::isKept, disks.kept()::isHeld, () -> agents.waitingCount() > 0);
+        // A removal is mostly planned, so its last point is kept without the alert of the KeptPoints.
+        space.setExceptions(
+                point -> disks.kept().isKept(point) || disks.points().precedesRemoval(point),
+                disks.kept()::isHeld,
+                () -> agents.waitingCount() > 0);
         this.events = new MachineEvents(name, hadFailed ? ProtectionState.FAILED : state(), sink);
     }
 

@@ -152,7 +152,7 @@ public final class HistoryKeeper {
 
         /// Sets the exceptions to the policy.
         ///
-        /// @param kept tests for the [KeptPoints]
+        /// @param kept tests for the [KeptPoints], and for the last point of each removed volume
         /// @param held tests for those of them that stay on a full drive
         /// @param frozen whether no point may be deleted, because an agent waits for the operator's consent
         public void setExceptions(Predicate<Segment> kept, Predicate<Segment> held, BooleanSupplier frozen) {
@@ -356,7 +356,7 @@ public final class HistoryKeeper {
             return "its journal exceeds its share of --space, because "
                     + (isPinned()
                             ? PINNED + ". End that use, or raise --space"
-                            : "it keeps its last recovery point, or the last one before a disk was compared");
+                            : "it keeps its last recovery point, or the last one before a disk was compared or removed");
         }
     }
 }

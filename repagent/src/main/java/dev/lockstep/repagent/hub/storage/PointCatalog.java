@@ -16,6 +16,7 @@ import java.util.Objects;
 import java.util.Set;
 import java.util.SortedMap;
 import java.util.TreeMap;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.function.UnaryOperator;
 import java.util.stream.Collectors;
 import java.util.stream.IntStream;
@@ -49,6 +50,9 @@ public final class PointCatalog {
     /// The last point since the opening. It has no segment of its own if the guest was idle.
     private volatile @Nullable Taken last;
 
+    /// The first numbers of the segments whose points have a volume that the next point lacks.
+    private final Set<Long> beforeRemoval = ConcurrentHashMap.newKeySet();
+
     PointCatalog(MachineDisks disks) {
         this.disks = disks;
         List<Segment> all = segments();
@@ -57,6 +61,20 @@ public final class PointCatalog {
         List<Instant> released = releasedTimes(stored).toList();
         undated = released.equals(released.stream().sorted().toList()) ? null : released.getLast();
         opened = stored.isEmpty() ? Time.now() : steadyTime(stored.getLast());
+        for (int next = 1; next < stored.size(); next++) {
+            noteRemoval(stored.get(next - 1), volumes(stored.get(next)).keySet());
+        }
+    }
+
+    private void noteRemoval(Segment point, Set<Integer> nextVolumes) {
+        if (!nextVolumes.containsAll(volumes(point).keySet())) {
+            beforeRemoval.add(point.span().first());
+        }
+    }
+
+    /// Whether a point has the last data of a volume that was then removed, perhaps because its drive had died.
+    public boolean precedesRemoval(Segment point) {
+        return beforeRemoval.contains(point.span().first());
     }
 
     private Stream<Instant> releasedTimes(List<Segment> points) {
@@ -218,6 +236,9 @@ public final class PointCatalog {
                 .toList();
         if (!journal.isAtPoint() || !name.isEmpty() || !sizes.equals(newestSizes())) {
             List<Segment> all = segments();
+            if (!all.isEmpty()) {
+                noteRemoval(all.getLast(), volumes.keySet());
+            }
             long time = clock.unique(
                     taken.millis,
                     taken.time.toEpochMilli(),
