@@ -6,8 +6,10 @@ package dev.lockstep.repagent;
 public enum DiskContent {
     /// The agent has not looked, or is of an earlier release.
     UNREPORTED,
-    /// The agent has found only zeroes.
+    /// The whole disk reads as zeroes.
     BLANK,
     /// The disk has data, or cannot be read.
-    DATA
+    DATA,
+    /// The agent has found only zeroes so far, and is still reading.
+    SCANNING
 }

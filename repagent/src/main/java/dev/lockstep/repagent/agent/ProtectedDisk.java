@@ -175,6 +175,7 @@ final class ProtectedDisk extends FilterDevice implements Resizable, ReplicatedD
             throws BlockException {
         try (Hold _ = volume.ranges.exclusive(offset, length)) {
             checkWritable();
+            volume.blankScan.cancel();
             if (offset < volume.size) {
                 volume.log.mark(offset, Math.min(length, volume.size - offset));
                 if (!volume.isTracked()) {

@@ -39,6 +39,7 @@ final class Volume {
     volatile WriteIntentBitmap log;
     final VolumeHistory history;
     final GuestProcesses guests;
+    final BlankScan blankScan;
 
     /// The file of `log`. A [BitmapMove] changes both.
     volatile Path logFile;
@@ -108,6 +109,7 @@ final class Volume {
         log.addMarkedTo(suspect, Protocol.CLUSTER_BYTES);
         stale.setAll(suspect);
         history = new VolumeHistory(this);
+        blankScan = new BlankScan(name, disk);
         guests = new GuestProcesses(() -> this.logFile);
     }
 
@@ -385,6 +387,7 @@ final class Volume {
 
     /// Stores and closes the write-intent bitmap. No write may follow.
     void closeLog() throws BlockException {
+        blankScan.cancel();
         maintenance.lock();
         try (WriteIntentBitmap closing = log) {
             isClosed = true;

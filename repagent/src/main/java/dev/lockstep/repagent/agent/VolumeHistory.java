@@ -7,7 +7,6 @@ import dev.lockstep.block.Digests;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.file.ImageIdentity;
 import dev.lockstep.block.graph.Node;
-import dev.lockstep.block.open.BlankCheck;
 import dev.lockstep.repagent.DiskContent;
 import dev.lockstep.repagent.FileState;
 import dev.lockstep.repagent.Message.HistoryRes;
@@ -164,7 +163,7 @@ final class VolumeHistory {
         DiskContent content = DiskContent.UNREPORTED;
         // An ordinary reconnection must not wait for the disk.
         if (volume.isNew() || hasLeft || state != FileState.UNTOUCHED) {
-            content = BlankCheck.isBlank(volume.disk, /* needsProof= */ false) ? DiskContent.BLANK : DiskContent.DATA;
+            content = volume.blankScan.content();
         }
         return new HistoryRes(volume.name, volume.log.baseline(), position, state, content);
     }
@@ -173,6 +172,7 @@ final class VolumeHistory {
     void join(Welcome welcome, SendQueue outgoing) throws BlockException {
         storing.lock();
         try {
+            volume.blankScan.cancel();
             hubStoresPositions = welcome.token() != 0;
             Position next = hubStoresPositions
                     ? new Position(welcome.history(), welcome.token(), welcome.sequence())

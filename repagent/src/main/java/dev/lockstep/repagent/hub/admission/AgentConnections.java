@@ -373,7 +373,7 @@ public final class AgentConnections {
         Recovered recovery = disks.record().recovered();
         Rule rule = assessment.rule();
         String id = waiting.idOf(hello);
-        boolean isAccepted = assessment.foreign().isEmpty() ? waiting.isAccepted(id) : waiting.isForced(id);
+        boolean isAccepted = assessment.mayEraseData() ? waiting.isForced(id) : waiting.isAccepted(id);
         AgentLink current = link;
         // An agent with an older token waits for consent, because the connected one may be its clone.
         boolean isSecond = rule != Rule.OLDER_TOKEN && (rule.verdict == Verdict.WAIT || hello.agent() != lastAgent);

@@ -17,12 +17,13 @@ import java.util.Set;
 import java.util.TreeMap;
 import java.util.TreeSet;
 
-/// What the [Admission] rules yield for all disks of an agent. Both sets are empty unless the machine runs on the hub.
+/// What the [Admission] rules yield for all disks of an agent. The sets are empty unless the machine runs on the hub.
 ///
 /// @param rules by a description of their disk
 /// @param foreign the volumes whose disks have data that is not known to be the machine's
+/// @param scanning the volumes whose disks are not known to be the machine's, and not yet known to be blank
 /// @param unsaved the volumes whose disks are the machine's, and may have the only copy of some writes
-record Assessment(Map<String, Rule> rules, Set<String> foreign, Set<String> unsaved) {
+record Assessment(Map<String, Rule> rules, Set<String> foreign, Set<String> scanning, Set<String> unsaved) {
     /// Applies the rules.
     ///
     /// @param mayDiffer whether the generation of an agent without evidence proves nothing
@@ -33,7 +34,7 @@ record Assessment(Map<String, Rule> rules, Set<String> foreign, Set<String> unsa
             SourceHistory source,
             MachineDisks disks,
             boolean mayDiffer) {
-        Assessment all = new Assessment(new TreeMap<>(), new TreeSet<>(), new TreeSet<>());
+        Assessment all = new Assessment(new TreeMap<>(), new TreeSet<>(), new TreeSet<>(), new TreeSet<>());
         // An agent that has used a sequence number has had its disks open since an earlier admission.
         FileState unreported = hello.sequence() == 0 ? FileState.UNREPORTED : FileState.UNTOUCHED;
         boolean hasKnownDisk = false;
@@ -69,11 +70,18 @@ record Assessment(Map<String, Rule> rules, Set<String> foreign, Set<String> unsa
         if (!admission.isOwn(disk)) {
             if (content == DiskContent.DATA) {
                 foreign.add(volume);
+            } else if (content == DiskContent.SCANNING) {
+                scanning.add(volume);
             }
         } else if (admission.decide(disk) != Rule.FAILBACK_TARGET
                 || record.unsaved().contains(volume)) {
             unsaved.add(volume);
         }
+    }
+
+    /// Whether an admission could erase data of which the hub keeps no copy.
+    boolean mayEraseData() {
+        return !foreign.isEmpty() || !scanning.isEmpty();
     }
 
     /// Returns the rule for the machine.

@@ -52,6 +52,11 @@ final class WaitingAgents {
         }
         String advice = "agent %s is rejected because %s. %s, run on the hub: lockstep hub accept %s %s%s."
                 .formatted(id, doubt, choices, machine, id, needsForce ? " --force" : "");
+        if (isAccepted(id) && !needsForce) {
+            advice =
+                    "agent %s is accepted, and the failback starts when the agent has found %s blank. Its log shows the progress."
+                            .formatted(id, String.join(" and ", assessment.scanning()));
+        }
         if (current().size() < AGENTS_MAX || waiting.containsKey(id)) {
             waiting.put(id, new Waiting(advice, isFailback, needsForce, Time.nanos()));
         }

@@ -178,6 +178,62 @@ class OverwrittenDataTest {
 
     @ParameterizedTest
     @ValueSource(booleans = {false, true})
+    void a_failback_reads_all_of_a_new_disk_without_holes(boolean hasData) throws IOException {
+        byte[] recovered = diverge();
+        source.kill();
+        source = site.addSource("vm1", BYTES, "V1");
+        var disk = source.blankDisk("V1", 300L * BYTES).open();
+        // A scan reads 1 MiB at each allocated block, so this disk takes as many reads as a device.
+        for (long at = 0; at < disk.size(); at += BYTES) {
+            disk.write(at, ByteBuffer.allocate(4096), WriteFlag.DURABLE);
+        }
+        if (hasData) {
+            disk.write(disk.size() - 512, ByteBuffer.wrap(data(512)), WriteFlag.DURABLE);
+        }
+        site.execute("hub-return", "vm1");
+        source.start();
+        String id = waitingAgent();
+        try {
+            site.execute("hub-accept", "vm1", "agent", id);
+        } catch (IOException e) {
+            assertTrue(hasData, e.getMessage());
+        }
+        if (hasData) {
+            awaitStatus("advice", id + " --force");
+        } else {
+            site.awaitState("vm1", "protected");
+        }
+        assertArrayEquals(hasData ? new byte[BYTES] : recovered, disk.peek(0, BYTES));
+    }
+
+    @Test
+    void a_removed_volume_outlasts_the_space_limit() throws IOException {
+        site.stopHub();
+        site.spaceBytes = BYTES;
+        site.startHub();
+        source.blankDisk("V2", BYTES);
+        source.protect("V2");
+        byte[] last = data(BYTES);
+        source.write("V2", 0, last);
+        site.await(() -> site.status("vm1").path("volumes").size() == 2);
+        site.mark("vm1", "both");
+        source.stop();
+        source.remove("V2");
+        source.start();
+        site.await(() -> site.status("vm1").path("removedVolumes").size() == 1);
+        for (int round = 0; round < 2; round++) {
+            source.write("V1", 0, data(BYTES));
+            site.mark("vm1", "round" + round);
+            site.pass(Duration.ofSeconds(11));
+            site.stopHub();
+            site.startHub();
+            site.awaitState("vm1", "protected");
+        }
+        assertArrayEquals(last, site.read("vm1/V2@both"));
+    }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
     void consent_without_a_failover_keeps_the_last_point_unless_it_is_forced(boolean force) throws IOException {
         source.kill();
         source.blankDisk("V1", BYTES);
