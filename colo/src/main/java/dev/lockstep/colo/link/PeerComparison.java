@@ -3,76 +3,66 @@ package dev.lockstep.colo.link;
 import dev.lockstep.colo.machine.DiskContent;
 import dev.lockstep.colo.machine.Message;
 import dev.lockstep.colo.protocol.LinkProtocol;
+import dev.lockstep.colo.runtime.Task;
 import java.io.IOException;
 import java.io.InterruptedIOException;
+import java.time.Duration;
 import java.util.Set;
-import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.ExecutionException;
-import java.util.concurrent.TimeUnit;
-import java.util.concurrent.TimeoutException;
+import java.util.concurrent.atomic.AtomicBoolean;
 
 /// A comparison of a peer's disks with this node's. It runs in the background, and outlasts the query that began it.
-final class PeerComparison {
+///
+/// @param subject the peer's answer to that query
+/// @param isVoid whether it has been cancelled or has failed
+record PeerComparison(Message.Known subject, Task<DiskContent> task, AtomicBoolean isVoid) {
     /// How long a query waits. The state machine defers an operator's commands meanwhile.
-    private static final long WAIT_SECONDS = 5;
-
-    /// The peer's answer to that query.
-    private final Message.Known subject;
-
-    private final CompletableFuture<DiskContent> result;
-
-    private PeerComparison(Message.Known subject, CompletableFuture<DiskContent> result) {
-        this.subject = subject;
-        this.result = result;
-    }
+    private static final Duration WAIT = Duration.ofSeconds(5);
 
     /// Returns the result for a peer whose data the operator has given up.
     static PeerComparison waived(Message.Known subject) {
-        return new PeerComparison(subject, CompletableFuture.completedFuture(DiskContent.EXPENDABLE));
+        return new PeerComparison(
+                subject, Task.start("colo-compare", () -> DiskContent.EXPENDABLE), new AtomicBoolean());
     }
 
     static PeerComparison start(
             Message.Known subject, Set<String> disks, PeerConnection.Host host, LinkProtocol.PieceReader peer) {
-        CompletableFuture<DiskContent> result = new CompletableFuture<>();
+        AtomicBoolean isVoid = new AtomicBoolean();
         LinkProtocol.PieceReader untilCancelled = (disk, from, end) -> {
-            if (result.isDone()) {
+            if (isVoid.get()) {
                 throw new InterruptedIOException("the comparison was cancelled");
             }
             return peer.read(disk, from, end);
         };
-        Thread.ofVirtual().name("colo-compare").start(() -> {
+        Task<DiskContent> task = Task.start("colo-compare", () -> {
             try {
-                boolean hasAll = true;
                 for (String disk : disks) {
-                    hasAll = hasAll && host.hasAllDataOf(disk, untilCancelled);
+                    if (!host.hasAllDataOf(disk, untilCancelled)) {
+                        return DiskContent.DATA;
+                    }
                 }
-                result.complete(hasAll ? DiskContent.EXPENDABLE : DiskContent.DATA);
-            } catch (IOException | InterruptedException | RuntimeException e) {
-                result.completeExceptionally(e);
+                return DiskContent.EXPENDABLE;
+            } catch (IOException | RuntimeException _) {
+                // A comparison that has failed proves nothing, and the next query repeats it.
+                isVoid.set(true);
+                return DiskContent.DATA;
             }
         });
-        return new PeerComparison(subject, result);
+        return new PeerComparison(subject, task, isVoid);
     }
 
     /// Whether the result holds for a later answer: the peer has had no restart and no session since.
     boolean appliesTo(Message.Known known) {
         return known.incarnation().equals(subject.incarnation())
                 && known.record().equals(subject.record())
-                && !result.isCompletedExceptionally();
+                && !isVoid.get();
     }
 
-    /// Waits briefly, and returns the result so far. A comparison that has failed proves nothing.
-    DiskContent await() throws InterruptedException {
-        try {
-            return result.get(WAIT_SECONDS, TimeUnit.SECONDS);
-        } catch (TimeoutException _) {
-            return DiskContent.COMPARING;
-        } catch (ExecutionException _) {
-            return DiskContent.DATA;
-        }
+    /// Waits briefly, and returns the result so far.
+    DiskContent await() throws IOException, InterruptedException {
+        return task.join(WAIT) ? task.await() : DiskContent.COMPARING;
     }
 
     void cancel() {
-        result.completeExceptionally(new InterruptedIOException());
+        isVoid.set(true);
     }
 }
