@@ -99,10 +99,13 @@ class StatesDocumentTest {
                         : "## Joining without `--sync`\n\n");
         table.append("""
             Rows are the primary's stored state, and columns the secondary's. Both disks belong to the same pair.
-            A standalone or promoted node has started its own generation.
-
-            | primary \\ secondary\
+            A standalone or promoted node has started its own generation.\
             """);
+        if (sync == SyncMode.FULL) {
+            table.append(" If either node has stored nothing, the secondary's disk must also be"
+                    + " [blank or a copy](../replication-reference.md#which-disks-are-overwritten).");
+        }
+        table.append("\n\n| primary \\ secondary");
         Map<String, Optional<DurableRecord>> columns = StoredStates.of(OTHER);
         Map<String, Optional<DurableRecord>> rows = StoredStates.of(NEXT);
         columns.keySet().removeIf(name -> name.endsWith("on disk") || name.contains("standalone, unclean"));
