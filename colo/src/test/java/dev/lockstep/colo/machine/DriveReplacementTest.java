@@ -8,17 +8,20 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.colo.machine.core.NodeState;
+import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.EnumMap;
+import java.util.List;
 import java.util.Optional;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.EnumSource;
 
-/// Simulates a pair in which one node gets another drive, with or without its state file.
+/// Simulates a volume in which one node gets another drive, with or without its state file.
 class DriveReplacementTest {
     private static final int HISTORIES = Math.ceilDiv(Rounds.of("lockstep.histories", 100_000), 1_600);
     private static final int FOREIGN_DATA = 1_000_000;
+    private static final long ABSENCE_MILLIS = 60_000;
     private static final int TICKS_MAX = 100;
     private static final String IS_KEPT = "a drive is not overwritten until it is known to be blank";
     private static final String IS_FILLED = "the pair is in sync again once faults end";
@@ -48,6 +51,40 @@ class DriveReplacementTest {
             long seed = Seeds.get() + history;
             assertDoesNotThrow(() -> replaceDrive(seed, Mutation.NONE), () -> "-Dlockstep.seed=" + seed);
         }
+    }
+
+    @Test
+    void a_forced_resync_does_not_cover_a_member_that_returns_much_later() {
+        List<Message.Join> joins = new ArrayList<>();
+        Mutation observer = new Mutation() {
+            @Override
+            public Event before(NodeState node, Event event) {
+                if (event instanceof Event.PeerRequest(long _, Message.Join join)) {
+                    joins.add(join);
+                }
+                return event;
+            }
+        };
+        MemberWorld world = new MemberWorld(Seeds.get(), observer, null);
+        world.found(3, 0);
+        MemberHost primary = world.primary().orElseThrow();
+        MemberHost absent = world.members().stream()
+                .filter(it -> !it.equals(primary))
+                .findFirst()
+                .orElseThrow();
+
+        absent.keptDown = true;
+        world.crash(absent, /* power= */ false);
+        world.runFor(ABSENCE_MILLIS);
+        world.command(primary, new Order.Resync(true));
+        world.runFor(ABSENCE_MILLIS);
+        joins.clear();
+        absent.keptDown = false;
+        world.recover();
+
+        assertEquals(
+                List.of(false),
+                joins.stream().map(Message.Join::force).distinct().toList());
     }
 
     @ParameterizedTest

@@ -78,6 +78,9 @@ public final class MemberPeer extends PeerState {
     /// Whether the next session may overwrite a disk of another volume, or any other data.
     boolean force;
 
+    /// When an operator has set [#force].
+    long forcedNanos;
+
     /// Why the last session, or the attempt at one, has failed.
     Optional<Refusal> error = Optional.empty();
 

@@ -131,6 +131,7 @@ final class MemberPrimary {
                         .filter(it -> it.session.isEmpty())
                         .forEach(it -> {
                             it.force = force;
+                            it.forcedNanos = t.nanos;
                             it.retryNanos = t.nanos;
                         });
                 t.accept(requester);

@@ -74,6 +74,8 @@ final class MemberSession {
         }
         Optional<String> failure = outcome.failure();
         if (failure.isPresent()) {
+            // The operator's consent does not cover the drive with which an absent member returns much later.
+            member.force &= t.nanos - member.forcedNanos < t.settings.heartbeatTimeoutNanos();
             lose(t, member, outcome instanceof Event.Refused refused ? refused.refusal() : Refusal.of(failure.get()));
             return;
         }
