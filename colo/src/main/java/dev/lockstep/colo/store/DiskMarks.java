@@ -2,6 +2,7 @@ package dev.lockstep.colo.store;
 
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
 
+import dev.lockstep.block.Digests;
 import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.file.FileVersion;
 import dev.lockstep.block.file.ImageIdentity;
@@ -14,11 +15,13 @@ import dev.lockstep.colo.machine.DiskIdentity;
 import dev.lockstep.image.StoredFile;
 import dev.lockstep.image.switches.ImagePlace;
 import java.io.IOException;
+import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.attribute.FileTime;
 import java.util.ArrayList;
 import java.util.Collections;
+import java.util.HexFormat;
 import java.util.List;
 import java.util.Optional;
 import java.util.OptionalLong;
@@ -277,7 +280,7 @@ public final class DiskMarks {
                     String image = disks.get(index).disk().image();
                     throw new IOException(
                             setting.error.formatted(image, present(setting, index), recorded)
-                                    + ", delete this node's state files while its peer is the primary, which costs a full resync");
+                                    + ", delete this node's state files while its peer is the primary, start it, and run `lockstep colo resync --force` on the peer");
                 }
             }
         }
@@ -407,23 +410,32 @@ public final class DiskMarks {
         return false;
     }
 
-    /// Returns the names of the disks whose storage a lock file does not show. A modified or renamed disk is not
-    /// foreign.
+    /// Returns the names of the disks whose storage a lock file does not show. A modified disk is not foreign.
     Set<String> foreignDisks(List<String> lockFile) {
         return disks.stream()
-                .filter(disk -> compare(disk, lockFile) == DiskIdentity.CHANGED && !isMentioned(disk, lockFile))
+                .filter(disk -> compare(disk, lockFile) == DiskIdentity.CHANGED)
                 .map(disk -> disk.disk().name())
                 .collect(Collectors.toSet());
     }
 
-    /// Whether a lock file has all that identifies a disk, behind any prefix.
-    private static boolean isMentioned(Marks disk, List<String> lockFile) {
-        return (disk.proofs().isEmpty() ? List.of(disk.place()) : disk.proofs())
-                .stream()
-                        .map(line -> ImageIdentity.withoutDeviceNumber(
-                                line.substring(disk.prefix().length())))
-                        .filter(fact -> disk.hasBirthTime() || !fact.startsWith(MADE))
-                        .allMatch(fact -> lockFile.stream().anyMatch(line -> line.endsWith(fact)));
+    /// Returns a digest of what identifies the storage of each disk, in the order of the disks.
+    List<String> digests() {
+        return disks.stream().map(DiskMarks::digest).toList();
+    }
+
+    /// Whether the storage of a disk is among earlier [#digests], under any name.
+    boolean isAmong(Disk disk, List<String> digests) {
+        return disks.stream().anyMatch(it -> it.disk().name().equals(disk.name()) && digests.contains(digest(it)));
+    }
+
+    private static String digest(Marks disk) {
+        List<String> lines = disk.proofs().isEmpty() ? List.of(disk.place()) : disk.proofs();
+        String facts = lines.stream()
+                .map(line -> line.substring(disk.prefix().length()))
+                .map(ImageIdentity::withoutDeviceNumber)
+                .filter(fact -> disk.hasBirthTime() || !fact.startsWith(MADE))
+                .collect(Collectors.joining("\n"));
+        return HexFormat.of().toHexDigits(Digests.crc32c(StandardCharsets.UTF_8.encode(facts)));
     }
 
     /// Whether a file has been modified since its node was stopped, even if it has only grown.

@@ -35,10 +35,6 @@ final class LockFile implements AutoCloseable {
     /// The start of the line that replaces the marks of damaged disks.
     private static final String DAMAGED = "damaged ";
 
-    /// The start of each line of marks that the file has had before it ceased to describe its disks. Those lines still
-    /// show which storage is this node's to overwrite.
-    private static final String FORMER = "was ";
-
     private static final String NOTE = """
         This file locks a Lockstep state. The state itself is in the files beside it that end
         in .0 and .1; keep all of them, and keep them with the disk.
@@ -273,6 +269,10 @@ final class LockFile implements AutoCloseable {
         return followsOtherDisk;
     }
 
+    DiskMarks marks() {
+        return marks;
+    }
+
     void useMarks(DiskMarks next) {
         marks = next;
     }
@@ -303,29 +303,20 @@ final class LockFile implements AutoCloseable {
     /// Makes the file describe no disk, unless it is known not to describe the present ones.
     void disown() throws IOException {
         if (damage.isEmpty()) {
-            rewrite(formerLines());
+            rewrite("");
             damage = Optional.of("%s may differ from its peer's disk in unknown places".formatted(marks));
         }
     }
 
     /// Makes the file describe no disk, and keeps the reason. Earlier releases take that for a replaced disk.
     void markDamaged(String reason) throws IOException {
-        rewrite(DAMAGED + reason.replace('\n', ' ') + "\n" + formerLines());
+        rewrite(DAMAGED + reason.replace('\n', ' ') + "\n");
         damage = Optional.of(reason);
         knowsSizes = true;
     }
 
-    private String formerLines() {
-        return text.substring(Math.min(NOTE.length(), text.length()))
-                .lines()
-                .filter(line -> !line.startsWith(DAMAGED))
-                .map(line -> (line.startsWith(FORMER) ? line : FORMER + line) + "\n")
-                .collect(Collectors.joining());
-    }
-
     /// Appends the size of each disk that has grown, and its format and window if they are new. After a failure, the
-    /// former size
-    /// still shows most truncations.
+    /// former size still shows most truncations.
     void recordSizes() {
         try {
             if (damage.isEmpty()) {

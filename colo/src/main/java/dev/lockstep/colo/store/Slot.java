@@ -40,11 +40,12 @@ import java.util.stream.Collectors;
 ///     lease-ns 3000000000
 ///     bitmap 5
 ///     sizes vda:1073741824 vdb:16777216
+///     storage 01234567 76543210
 ///     crc32c 89abcdef
 ///
 /// Exactly these lines, in this order, each ended by a newline. `owner` is absent until a client has written through
 /// the volume, and older releases ignore it. `member` and `membership` are absent in a pair. Older releases also omit
-/// and ignore `stamp`, `node`, `checksums`, `snapshots`, `lease-ns`, `bitmap` and `sizes`.
+/// and ignore `stamp`, `node`, `checksums`, `snapshots`, `lease-ns`, `bitmap`, `sizes` and `storage`.
 ///
 /// The checksum covers every byte before its own line. In its file empty
 /// lines follow, up to [#BYTES], so that a slot keeps its size. Only very long names of members take it to
@@ -55,6 +56,8 @@ import java.util.stream.Collectors;
 /// @param leaseNanos the longest read lease that the node may have granted; 0 if it is unknown
 /// @param bitmapLabel the label that the write-intent bitmap has reached; 0 if it is unknown
 /// @param sizes the size in bytes of each disk whose image does not show it, by the disk's name
+/// @param storage the [DiskMarks#digests] of the disks that a record has last described. They show which storage the
+///     node may overwrite when its lock file is lost or damaged, or describes no disk
 /// @hidden
 public record Slot(
         long sequence,
@@ -67,7 +70,8 @@ public record Slot(
         long snapshotList,
         long leaseNanos,
         long bitmapLabel,
-        Map<String, Long> sizes) {
+        Map<String, Long> sizes,
+        List<String> storage) {
     private static final String MAGIC = "lockstep-state 1";
     private static final String CHECKSUM = "crc32c ";
     private static final Pattern SIZE = Pattern.compile("(\\S*):(\\d+)");
@@ -92,7 +96,8 @@ public record Slot(
                 snapshotList,
                 leaseNanos,
                 bitmapLabel,
-                sizes);
+                sizes,
+                storage);
     }
 
     byte[] encode() {
@@ -136,6 +141,9 @@ public record Slot(
                     sizes.entrySet().stream()
                             .map(it -> it.getKey() + ":" + it.getValue())
                             .collect(Collectors.joining(" ")));
+        }
+        if (!storage.isEmpty()) {
+            line(text, "storage", String.join(" ", storage));
         }
         String body = text.toString();
         return (body + CHECKSUM + checksum(body) + "\n").getBytes(StandardCharsets.US_ASCII);
@@ -211,7 +219,8 @@ public record Slot(
                 Long.parseLong(fields.getOrDefault("bitmap", "0")),
                 SIZE.matcher(fields.getOrDefault("sizes", ""))
                         .results()
-                        .collect(Collectors.toMap(it -> it.group(1), it -> Long.valueOf(it.group(2)), Math::max)));
+                        .collect(Collectors.toMap(it -> it.group(1), it -> Long.valueOf(it.group(2)), Math::max)),
+                fields.containsKey("storage") ? List.of(fields.get("storage").split(" ")) : List.of());
     }
 
     private static Ownership parseOwner(String text) {

@@ -291,7 +291,11 @@ public final class StateFile implements AutoCloseable {
     /// Whether a disk was other storage at the start than the one that the record was stored for, and no proven copy of
     /// it. Without a record, every disk is foreign.
     public boolean isForeign(Disks.Disk disk) {
-        return last.isEmpty() || lockFile.isForeign(disk.name());
+        return last.isEmpty() || (lockFile.isForeign(disk.name()) && !foundMarks.isAmong(disk, storedStorage()));
+    }
+
+    private List<String> storedStorage() {
+        return last.map(Slot::storage).orElse(List.of());
     }
 
     /// Returns why the record does not describe the present disks; empty if it does.
@@ -398,6 +402,7 @@ public final class StateFile implements AutoCloseable {
                     .flatMap(Membership::snapshots)
                     .isPresent();
             boolean everySlot = (hasSnapshots && !storedSnapshots) || !sizes.equals(storedSizes());
+            List<String> storage = disk == DiskIdentity.SAME ? lockFile.marks().digests() : storedStorage();
             long end = Math.max(SlotFiles.COUNT, sequence() + (everySlot ? SlotFiles.COUNT : 1));
             while (sequence() < end) {
                 Slot slot = new Slot(
@@ -411,7 +416,8 @@ public final class StateFile implements AutoCloseable {
                         snapshotList.getAsLong(),
                         nextLeaseNanos,
                         bitmapLabel,
-                        sizes);
+                        sizes,
+                        storage);
                 SlotFiles.write(path, slot(path, (int) (sequence() % SlotFiles.COUNT)), slot.padded());
                 last = Optional.of(slot);
             }

@@ -100,6 +100,24 @@ class ForeignDisksTest extends LocalNodes {
         }
     }
 
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void a_node_without_its_lock_file_tells_its_own_drive_from_a_foreign_one(boolean isReplaced) throws Exception {
+        startPair();
+        stop("b");
+        write('n');
+        Files.delete(directory.resolve("b.state"));
+        if (isReplaced) {
+            replace(image("b"), 'x', SIZE);
+        }
+        start("b");
+        if (isReplaced) {
+            assertRejected(REFUSAL, () -> resync(false));
+        } else {
+            awaitCopy();
+        }
+    }
+
     @Test
     void a_first_promotion_overwrites_other_data_only_by_force() throws Exception {
         replace(image("a"), 'a', SIZE);

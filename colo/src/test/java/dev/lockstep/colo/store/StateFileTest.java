@@ -106,7 +106,8 @@ class StateFileTest {
                 0,
                 Long.MAX_VALUE,
                 0,
-                Map.of("", 1L << 40));
+                Map.of("", 1L << 40),
+                List.of());
         assertEquals(slotBytes, slot.padded().length);
         assertEquals(Optional.of(slot), Slot.decode(slot.padded()));
     }

@@ -40,6 +40,9 @@ enum Limit {
     /// A node cannot know whether a silent or blank peer has served alone.
     NO_ARBITER("A node of a pair without an arbiter loses its image or its state", Clause.UNATTENDED),
 
+    /// The image may as well be a foreign one, or the only one with the last writes.
+    NO_STATE("A node loses all its state files", Clause.DECIDED),
+
     /// The secondary's guest continues from its own state, to which only the checkpoint fits.
     COLO_FAILOVER("The primary's disk fails in `colo` mode", Clause.NO_ERROR, Clause.NO_ROLLBACK),
 
@@ -108,6 +111,7 @@ enum Limit {
                         && interrupted
                         && !cell.has(Operation.RESYNC)
                         && (cell.has(Part.STATE) || (data && cell.has(Damage.DELETED, Damage.OLDER)));
+            case NO_STATE -> !cell.kind().isQuorum() && cell.has(Part.STATE) && cell.has(Damage.DELETED);
             case COLO_FAILOVER -> cell.has(Kind.PAIR_COLO) && data && cell.has(Damage.NO_SPACE, Damage.DELETED);
             case CHECKPOINT ->
                 cell.kind().hasCheckpoints()

@@ -240,7 +240,7 @@ final class Nodes extends Redundancy {
                 if (status.role() == Role.PRIMARY
                         && status.state() == State.DEGRADED
                         && nodes.size() == cell.kind().copies) {
-                    boolean _ = accepts(() -> node(copy).resync(false));
+                    resync(copy);
                 }
                 if (serves(status)) {
                     found.set(copy);
@@ -253,6 +253,22 @@ final class Nodes extends Redundancy {
             return found.get() >= 0;
         });
         return found.get();
+    }
+
+    /// Starts a resync, and follows the advice if the damaged copy is protected because it has lost both slots.
+    private void resync(int primary) throws Exception {
+        String report = node(primary).status().toString();
+        try {
+            node(primary).resync(false);
+        } catch (QmpException e) {
+            report = e.description();
+        }
+        Path host = host(cell.victim());
+        boolean hasNoState = Files.notExists(host.resolve("state.0")) && Files.notExists(host.resolve("state.1"));
+        if (hasNoState && report.contains("has data that this node's disk lacks")) {
+            judge.breach(Clause.DECIDED, "the resync needs --force");
+            boolean _ = accepts(() -> node(primary).resync(true));
+        }
     }
 
     private void help() throws Exception {
