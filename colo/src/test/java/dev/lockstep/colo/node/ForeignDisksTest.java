@@ -76,6 +76,7 @@ class ForeignDisksTest extends LocalNodes {
         replace(image("b"), 'x', SIZE);
         start("b");
         assertRejected(REFUSAL, () -> resync(false));
+        awaitStatus("b", "colo resync --force");
         await().atMost(TIMEOUT).until(() -> !node("a").status().holdsWrites());
         write('n');
     }

@@ -57,13 +57,16 @@ public final class FillRule {
                 .filter(_ -> node.content.isProtected() && !hasConsent);
     }
 
-    /// Returns the advice for a secondary that has found data on other storage than its record describes.
+    /// Returns the advice for a secondary that has found data on other storage than its record describes. A node
+    /// without a record gets it only if its peer is a primary, because it may otherwise start a new pair.
     public static Optional<String> foreignDiskAdvice(NodeState node) {
-        return Optional.of(
-                        "this disk is not the one that the state file describes, and has data. It is overwritten only"
-                                + " if the primary has all of that data. Restart this node with the right disk or a blank one, or "
-                                + RESYNC_REMEDY + " to erase this one")
-                .filter(_ -> node.content == DiskContent.DATA && node.record.isPresent() && !node.knowsDisk());
+        boolean isPeerPrimary =
+                node.peer.answer.filter(it -> it.known().isEmpty()).isPresent();
+        boolean isTarget = node.record.isPresent() ? !node.knowsDisk() : isPeerPrimary;
+        return Optional.of("this disk has data, and no state file describes it. It is overwritten only if the primary"
+                        + " has all of that data. Restart this node with the right disk or a blank one, or "
+                        + RESYNC_REMEDY + " to erase this one")
+                .filter(_ -> node.content == DiskContent.DATA && isTarget);
     }
 
     /// Returns the start of a new node's advice: which nodes answer, and which of them have data.
