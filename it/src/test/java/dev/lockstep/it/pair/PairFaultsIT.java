@@ -260,12 +260,14 @@ class PairFaultsIT {
         Guest.run(primary.uri(), "write -P 2 0 2M", "flush");
         Pair.awaitState(pair.primaryMonitor(), "degraded");
         Guest.run(secondary.uri(), "flush", "read -P 7 0 1M", "read -P 0 1M 1M");
-        assertErrorContains(pair.resync(), "secondary");
+        assertErrorContains(pair.resync(), "the other side is a primary itself");
         Guest.run(secondary.uri(), "read -P 7 0 1M", "read -P 0 1M 1M");
         assertEquals("primary", pair.secondaryStatus().get("role").asText());
         await().atMost(TIMEOUT).untilAsserted(() -> {
             String error = pair.primaryStatus().get("error").asText();
             assertTrue(error.contains("the other side is a primary itself"), error);
+            String status = pair.primaryStatus().toString();
+            assertTrue(status.contains("lockstep colo secondary --force"), status);
         });
         assertEquals(0, secondary.terminate(), secondary::errors);
         Guest.run(pair.secondaryDisk.toString(), "read -P 7 0 1M", "read -P 0 1M 1M");
