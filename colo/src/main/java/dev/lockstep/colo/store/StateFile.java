@@ -31,7 +31,6 @@ import org.jspecify.annotations.Nullable;
 ///
 /// A store overwrites the older of two slots in place and syncs only its data: a guest may be held until
 /// that is done, and a node whose file system is full must still be able to record the loss of its peer.
-/// With up to eight ancestors a slot's text fits in one sector, so a power cut does not tear it.
 ///
 /// If a slot is damaged or missing, the other may be older than the last store. Its record then counts as
 /// `open`, so that the pair does not resume without a resync. The same holds if the disk is not the one
