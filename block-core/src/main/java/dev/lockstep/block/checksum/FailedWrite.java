@@ -80,18 +80,37 @@ final class FailedWrite {
 
     /// A readable block keeps its content and its checksum. An unreadable one receives the data of the failed write,
     /// as if that had completed late.
+    ///
+    /// If that data is unknown, a distant block is written back instead. A failed write-back can leave a bad sector
+    /// that only the resync overwrites, and the resync waits for this test.
     private void repeatBlock(Range range, int index, CheckedBlocks blocks) throws BlockException {
         long offset = range.offset + (long) index * BLOCK_BYTES;
-        ByteBuffer found = ByteBuffer.allocate(Math.min(BLOCK_BYTES, range.length - index * BLOCK_BYTES));
+        ByteBuffer found;
         try {
-            image.read(offset, found);
+            found = readBlock(offset);
         } catch (BlockException e) {
-            if (e.kind() != Kind.IO || range.data == null) {
+            if (e.kind() != Kind.IO) {
                 throw e;
             }
-            boolean _ = blocks.write(offset, CheckedBlocks.block(range.data, index), true);
-            return;
+            if (range.data != null) {
+                boolean _ = blocks.write(offset, CheckedBlocks.block(range.data, index), true);
+                return;
+            }
+            offset = distantOffset(offset);
+            found = readBlock(offset);
         }
-        image.write(offset, found.flip(), WriteFlag.NONE);
+        image.write(offset, found, WriteFlag.NONE);
+    }
+
+    /// Returns the offset of the block that is half the image away, because bad sectors come in clusters.
+    private long distantOffset(long offset) {
+        long opposite = (offset + image.size() / 2) % image.size();
+        return opposite - opposite % BLOCK_BYTES;
+    }
+
+    private ByteBuffer readBlock(long offset) throws BlockException {
+        ByteBuffer block = ByteBuffer.allocate((int) Math.min(BLOCK_BYTES, image.size() - offset));
+        image.read(offset, block);
+        return block.flip();
     }
 }

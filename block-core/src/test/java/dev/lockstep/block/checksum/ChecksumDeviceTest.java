@@ -202,10 +202,28 @@ class ChecksumDeviceTest extends ChecksumFixture {
         write(0, 2);
         image.unreadable = 0;
 
-        assertFails(device::repeatFailedWrite);
+        device.repeatFailedWrite();
 
         image.unreadable = -1;
         assertEquals(block(2), read(0));
+    }
+
+    @Test
+    void a_bad_sector_after_a_failed_flush_fails_the_test_only_while_no_other_block_can_be_written()
+            throws BlockException {
+        write(0, 1);
+        image.failsFlushes = true;
+        assertFails(device::flush);
+        image.failsFlushes = false;
+        image.unreadable = 0;
+        image.fullFrom = 0;
+
+        assertFails(device::repeatFailedWrite);
+
+        image.fullFrom = Long.MAX_VALUE;
+        device.repeatFailedWrite();
+        image.unreadable = -1;
+        assertEquals(block(1), read(0));
     }
 
     @Test
