@@ -8,13 +8,11 @@ import dev.lockstep.backup.Interruption;
 import dev.lockstep.backup.Manifest;
 import dev.lockstep.backup.Pruner;
 import dev.lockstep.backup.Repository;
-import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.graph.EncryptionRule;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.text.Sizes;
 import dev.lockstep.cli.common.Failure;
-import dev.lockstep.control.node.NodeReport;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpException;
@@ -27,6 +25,7 @@ import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
+import java.util.Set;
 import java.util.UUID;
 import java.util.function.Consumer;
 import java.util.stream.Collectors;
@@ -72,7 +71,7 @@ final class BackupRun {
 
     private final Map<Source.Part, List<Manifest.Range>> lost = new LinkedHashMap<>();
 
-    private final List<Source.Part> encryptedParts = new ArrayList<>();
+    private List<Source.Part> encryptedParts = List.of();
 
     /// Whether the jobs need `decrypt`, because the server cannot see what this command does with the data.
     private boolean passesDecrypt;
@@ -161,18 +160,20 @@ final class BackupRun {
         }
     }
 
-    private void checkEncryption(List<Source> sources, Map<String, JsonNode> nodes) throws BlockException {
-        for (Source source : sources) {
-            JsonNode node = Objects.requireNonNull(nodes.get(source.node()));
-            passesDecrypt |= node.has(NodeReport.ENCRYPTED_DISK);
-            // QEMU and earlier releases report only a node's own encryption.
-            if (node.has(NodeReport.ENCRYPTED_DISK) || node.path("encrypted").asBoolean()) {
-                encryptedParts.addAll(source.parts());
-            }
+    private void checkEncryption(List<Source> sources, Map<String, JsonNode> nodes)
+            throws IOException, InterruptedException {
+        Set<String> encrypted = server.encryptedDisks(nodes);
+        encryptedParts = sources.stream()
+                .filter(source -> encrypted.contains(source.node()))
+                .flatMap(source -> source.parts().stream())
+                .toList();
+        if (encryptedParts.isEmpty()) {
+            return;
         }
-        if (!encryptedParts.isEmpty() && !repository.hasKey() && !request.decrypt()) {
+        if (!repository.hasKey() && !request.decrypt()) {
             throw EncryptionRule.refusal("the backup", "Pass --encrypt and --key-file, or --decrypt to allow that");
         }
+        passesDecrypt = server.accepts("blockdev-backup", "decrypt");
     }
 
     /// Returns the message of a thaw hook that failed during [#run], or null.

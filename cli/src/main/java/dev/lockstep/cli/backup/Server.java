@@ -5,8 +5,11 @@ import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
+import java.util.HashMap;
+import java.util.HashSet;
 import java.util.LinkedHashMap;
 import java.util.Map;
+import java.util.Set;
 
 /// The monitor of the server whose disks are backed up.
 interface Server extends AutoCloseable {
@@ -34,5 +37,51 @@ interface Server extends AutoCloseable {
         execute("query-named-block-nodes", Json.object().put("flat", true))
                 .forEach(node -> nodes.put(node.path("node-name").asText(), node));
         return nodes;
+    }
+
+    /// Returns the nodes that are encrypted, or read from one that is. QEMU and earlier releases have these queries
+    /// too.
+    ///
+    /// @param nodes the result of [#nodes]
+    default Set<String> encryptedDisks(Map<String, JsonNode> nodes) throws IOException, InterruptedException {
+        Set<String> found = new HashSet<>();
+        nodes.forEach((name, node) -> {
+            if (node.path("encrypted").asBoolean()) {
+                found.add(name);
+            }
+        });
+        if (found.isEmpty()) {
+            return found;
+        }
+        JsonNode graph = query("x-debug-query-block-graph");
+        Map<JsonNode, String> names = new HashMap<>();
+        for (JsonNode node : graph.path("nodes")) {
+            if (node.path("type").asText().equals("block-driver")) {
+                names.put(node.path("id"), node.path("name").asText());
+            }
+        }
+        for (boolean hasGrown = true; hasGrown; ) {
+            hasGrown = false;
+            for (JsonNode edge : graph.path("edges")) {
+                String parent = names.get(edge.path("parent"));
+                boolean isCopy = edge.path("name").asText().equals("target");
+                if (parent != null && !isCopy && found.contains(names.get(edge.path("child")))) {
+                    hasGrown |= found.add(parent);
+                }
+            }
+        }
+        return found;
+    }
+
+    /// Returns whether the server's schema lists an argument of a command.
+    default boolean accepts(String command, String argument) throws IOException, InterruptedException {
+        Map<String, JsonNode> schema = new HashMap<>();
+        query("query-qmp-schema").forEach(entry -> schema.put(entry.path("name").asText(), entry));
+        String type =
+                schema.getOrDefault(command, Json.object()).path("arg-type").asText();
+        return schema.getOrDefault(type, Json.object())
+                .path("members")
+                .findValuesAsText("name")
+                .contains(argument);
     }
 }

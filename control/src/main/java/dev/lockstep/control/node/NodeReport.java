@@ -4,11 +4,9 @@ import com.fasterxml.jackson.databind.node.ArrayNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
-import dev.lockstep.block.QemuLink;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.filter.copybeforewrite.CopyBeforeWrite;
 import dev.lockstep.block.graph.EdgeReport;
-import dev.lockstep.block.graph.EncryptionRule;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
@@ -35,9 +33,6 @@ import org.jspecify.annotations.Nullable;
 @SuppressWarnings("InvalidBlockTag")
 public record NodeReport(
         Graph graph, Function<Node, Options> options, Map<Node, CopyBeforeWrite> saved, NodeNames names) {
-    /// The key that is present if the [EncryptionRule] applies to a node. Only in Lockstep.
-    public static final String ENCRYPTED_DISK = "encrypted-disk";
-
     static NodeReport of(Graph graph, Function<Node, Options> options) {
         Map<Node, CopyBeforeWrite> saved = new HashMap<>();
         for (EdgeReport edge : graph.edges()) {
@@ -58,9 +53,6 @@ public record NodeReport(
         json.put("file", filename(node));
         json.put("ro", node.device().capabilities().readOnly());
         json.put("encrypted", node.driver().equals("luks") || option(node, "encrypt") != null);
-        if (!QemuLink.isUsed() && EncryptionRule.isEncrypted(node)) {
-            json.put(ENCRYPTED_DISK, true);
-        }
         json.put("detect_zeroes", text(node, "detect-zeroes", "off"));
         json.putObject("cache")
                 .put("writeback", true)
