@@ -136,9 +136,8 @@ final class MappingLogReader {
         }
         // A new owner, mode or name leaves this time as it was.
         long modified = Files.getLastModifiedTime(image).toMillis();
-        // Another writer would have removed the token, so a later time then shows only a `touch` or a copy.
-        boolean hasOtherWriter = token == 0 && modified > log.latestMillis();
-        return modified < log.earliestMillis() || hasOtherWriter
+        // A copy that was taken while the writer ran has the token too, so only this time shows that it was restored.
+        return modified < log.earliestMillis() || modified > log.latestMillis()
                 ? "the image has been modified or replaced since"
                 : null;
     }

@@ -24,7 +24,9 @@ import java.nio.channels.FileChannel;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardOpenOption;
+import java.nio.file.attribute.FileTime;
 import java.nio.file.attribute.PosixFilePermissions;
+import java.time.Instant;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Random;
@@ -158,13 +160,7 @@ class KilledServerIT {
 
     @Slow
     @ParameterizedTest
-    @ValueSource(
-            strings = {
-                "mv old new && touch new/disk",
-                "cp -a old new",
-                "cp -r old new",
-                "mkdir new && mv old/* old/.l* new"
-            })
+    @ValueSource(strings = {"mv old new", "cp -a old new", "mkdir new && mv old/* old/.l* new"})
     void a_log_follows_its_qcow2_image(String administration) throws Exception {
         String old = Files.createDirectory(directory.resolve("old")) + "/disk";
         Tool.succeed("img", "create", "-f", "qcow2", old, Integer.toString(SIZE));
@@ -174,6 +170,16 @@ class KilledServerIT {
         Tool.succeed("io", "-f", "qcow2", "-c", "read -P 7 1M 64k", directory + "/new/disk");
         assertArrayEquals(
                 new String[] {"disk"}, directory.resolve("new").toFile().list());
+    }
+
+    @Slow
+    @Test
+    void a_restored_copy_with_the_same_token_does_not_take_the_log() throws Exception {
+        createAndKill("qcow2");
+        Path image = Path.of(image());
+        Files.setLastModifiedTime(image, FileTime.from(Instant.now().plusSeconds(10)));
+
+        Tool.succeed("io", "-f", "qcow2", "-c", "read -P 0 1M 64k", image());
     }
 
     @Slow
