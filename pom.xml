@@ -11,16 +11,16 @@
   <modules>
     <module>block-core</module>
     <module>nbd-server</module>
-    <module>nbd-junit</module>
+    <module>junit/nbd</module>
     <module>control</module>
-    <module>colo</module>
-    <module>repagent</module>
+    <module>colo/pair</module>
+    <module>recovery/hub</module>
     <module>colo-all</module>
-    <module>colo-junit</module>
-    <module>backup</module>
-    <module>cluster</module>
+    <module>junit/colo</module>
+    <module>recovery/backup</module>
+    <module>cluster/service</module>
     <module>cli</module>
-    <module>csi</module>
+    <module>cluster/csi</module>
     <module>it</module>
   </modules>
 

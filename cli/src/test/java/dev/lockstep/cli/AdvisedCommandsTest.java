@@ -3,6 +3,7 @@ package dev.lockstep.cli;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.Checkout;
 import dev.lockstep.block.Slow;
 import dev.lockstep.cli.vm.VmCommand;
 import dev.lockstep.cluster.advice.Action;
@@ -42,10 +43,16 @@ class AdvisedCommandsTest {
 
     /// The commands to which the options in a module's messages belong, if that is not any command.
     private static final Map<String, List<String>> COMMANDS_OF_MODULES = Map.of(
-            "backup", List.of("backup"),
-            "cluster", List.of("cluster", "volume", "snapshot", "guest", "backup"),
-            "colo", List.of("colo", "vm", "volume"),
-            "repagent", List.of("hub", "agent"));
+            "recovery/backup",
+            List.of("backup"),
+            "cluster/service",
+            List.of("cluster", "volume", "snapshot", "guest", "backup"),
+            "colo/pair",
+            List.of("colo", "vm", "volume"),
+            "colo/vm",
+            List.of("colo", "vm"),
+            "recovery/hub",
+            List.of("hub", "agent"));
 
     /// Options of other programs, by the file that names them outside backquotes.
     private static final Map<String, Set<String>> FOREIGN_OPTIONS = Map.of(
@@ -96,7 +103,7 @@ class AdvisedCommandsTest {
                         .filter(it -> !reference.contains("### " + it.group(1)))
                         .forEach(it -> unknown.add(name + ": " + it.group()));
                 if (isJava) {
-                    unknownOptions(file.getName(1).toString(), text).stream()
+                    unknownOptions(file.subpath(1, 3).toString(), text).stream()
                             .filter(it -> !FOREIGN_OPTIONS
                                     .getOrDefault(name, Set.of())
                                     .contains(it))
@@ -121,18 +128,17 @@ class AdvisedCommandsTest {
         String text = literals(source).getFirst();
         assertEquals(
                 1,
-                unknownCommands(text).size() + unknownOptions("cluster", text).size());
+                unknownCommands(text).size()
+                        + unknownOptions("cluster/service", text).size());
     }
 
     private static List<Path> productFiles() throws IOException {
         List<Path> found = new ArrayList<>();
-        try (Stream<Path> modules = Files.list(ROOT)) {
-            for (Path directory : modules.map(it -> it.endsWith("packaging") ? it : it.resolve("src/main"))
-                    .filter(Files::isDirectory)
-                    .toList()) {
-                try (Stream<Path> files = Files.walk(directory)) {
-                    files.filter(Files::isRegularFile).forEach(found::add);
-                }
+        List<Path> directories = new ArrayList<>(List.of(ROOT.resolve("packaging")));
+        Checkout.modules().forEach(it -> directories.add(ROOT.resolve(it, "src/main")));
+        for (Path directory : directories.stream().filter(Files::isDirectory).toList()) {
+            try (Stream<Path> files = Files.walk(directory)) {
+                files.filter(Files::isRegularFile).forEach(found::add);
             }
         }
         return found;

@@ -24,7 +24,7 @@ public record Hosts(Path directory) implements AutoCloseable {
         String script = """
             mkdir -p dist; exec 9>dist/.lock; flock 9
             if [ -e dist/.stamp ] && compgen -G 'dist/lockstep_*.deb'; then
-              newer=$(find cli/target/built.stamp csi/target/*.jar cli/src/build lockstep package packaging -newer dist/.stamp)
+              newer=$(find cli/target/built.stamp cluster/csi/target/*.jar cli/src/build lockstep package packaging -newer dist/.stamp)
               [ -n "$newer" ] || exit 0
             fi
             renice -n 3 $$; umask 007; rm -f dist/.stamp dist/lockstep[-_]*; touch dist/.started

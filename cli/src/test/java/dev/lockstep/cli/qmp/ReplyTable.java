@@ -2,6 +2,7 @@ package dev.lockstep.cli.qmp;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.backup.Retention;
+import dev.lockstep.block.Checkout;
 import dev.lockstep.cluster.schedule.Schedule;
 import dev.lockstep.cluster.schedule.Target;
 import dev.lockstep.qmp.Json;
@@ -11,7 +12,6 @@ import java.lang.reflect.ParameterizedType;
 import java.lang.reflect.RecordComponent;
 import java.lang.reflect.Type;
 import java.nio.file.Files;
-import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
@@ -20,7 +20,6 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
-import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// Describes a QMP reply in Markdown. Names and types come from an actual reply, and meanings from the `@param` tags
@@ -165,8 +164,8 @@ final class ReplyTable {
     private static String source(Class<?> type) {
         String file = "src/main/java/" + type.getName().replace('.', '/') + ".java";
         try {
-            return Files.readString(Stream.of("block-core", "backup", "colo", "repagent", "cluster")
-                    .map(module -> Path.of("..", module, file))
+            return Files.readString(Checkout.modules().stream()
+                    .map(module -> Checkout.ROOT.resolve(module, file))
                     .filter(Files::exists)
                     .findFirst()
                     .orElseThrow());

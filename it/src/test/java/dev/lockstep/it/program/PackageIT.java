@@ -4,6 +4,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.Checkout;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.it.Hosts;
 import dev.lockstep.it.Lockstep;
@@ -95,8 +96,8 @@ class PackageIT {
         }
         try (Stream<Path> jars = Files.list(home.resolve("cli/target/lib"))) {
             jars.map(jar -> jar.getFileName().toString())
-                    .filter(jar -> !jar.startsWith("colo-core-"))
-                    .filter(jar -> !Files.exists(Lockstep.ROOT.resolve(jar.replaceFirst("-[0-9].*", "/pom.xml"))))
+                    .filter(jar -> Checkout.modules().stream()
+                            .noneMatch(it -> Files.exists(Checkout.ROOT.resolve(it, "target", jar))))
                     .forEach(jar -> assertTrue(notices.contains(" " + jar.split("-", 2)[0] + "-"), jar));
         }
     }

@@ -38,11 +38,11 @@ class AffectedTest {
         "it/runs.txt, TiersTest, PairIT",
         SYSTEM_TESTS + "image/ImgIT.java, ImgIT, ImgCopyIT ApiTest",
         SYSTEM_TESTS + "Guide.java, SystemIT PackageIT, PairIT",
-        "cluster/src/main/java/New.java, ReleasedFlagsTest ArchitectureTest ReleasedClusterIT ManualIT, SimulationTest PairIT",
+        "cluster/service/src/main/java/New.java, ReleasedFlagsTest ArchitectureTest ReleasedClusterIT ManualIT, SimulationTest PairIT",
         "cli/src/main/java/dev/lockstep/cli/cluster/New.java, ReleasedFlagsTest ReleasedClusterIT, PairIT",
         "cli/src/main/java/New.java, ReleasedFlagsTest PairIT ImgIT, SimulationTest",
-        "backup/pom.xml, S3RepositoryTest BackupIT ReleasedClusterIT, SimulationTest PairIT",
-        "repagent/src/main/java/New.java, ProtectionTest WithPairTest AgentIT, SimulationTest PairIT",
+        "recovery/backup/pom.xml, S3RepositoryTest BackupIT ReleasedClusterIT, SimulationTest PairIT",
+        "recovery/hub/src/main/java/New.java, ProtectionTest WithPairTest AgentIT, SimulationTest PairIT",
         "control/src/main/java/New.java, QmpServerTest SimulationTest ProtectionTest PairIT, FuzzTest"
     })
     void a_path_selects_the_tests_that_it_can_affect(String path, String selected, String omitted) {
@@ -74,11 +74,11 @@ class AffectedTest {
 
     @ParameterizedTest
     @CsvSource({
-        "backup, backup",
-        "cluster, cluster",
-        "repagent, repagent",
-        "nbd-junit, nbd.junit",
-        "colo-junit, colo.junit"
+        "recovery/backup, backup",
+        "cluster/service, cluster",
+        "recovery/hub, repagent",
+        "junit/nbd, nbd.junit",
+        "junit/colo, colo.junit"
     })
     void a_module_selects_the_system_tests_that_import_it(String module, String name) throws IOException {
         List<String> omitted = select(module + "/pom.xml").omit();

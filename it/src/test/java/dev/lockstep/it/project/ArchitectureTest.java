@@ -15,6 +15,7 @@ import com.tngtech.archunit.core.domain.JavaClass;
 import com.tngtech.archunit.core.domain.JavaClasses;
 import com.tngtech.archunit.core.domain.JavaModifier;
 import com.tngtech.archunit.core.importer.ClassFileImporter;
+import dev.lockstep.block.Checkout;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.filter.BlockFilter;
 import dev.lockstep.block.filter.FilterDevice;
@@ -23,7 +24,6 @@ import java.io.UncheckedIOException;
 import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
-import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.Random;
@@ -41,7 +41,6 @@ import org.junit.jupiter.api.io.TempDir;
 @Slow
 class ArchitectureTest {
     private static final Path ROOT = Path.of("..").toAbsolutePath().normalize();
-    private static final int FILE_LINES_MAX = 500;
 
     /// About 25 classes fit into a package. Split one by subject when it outgrows this.
     private static final int PACKAGE_CLASSES_MAX = 28;
@@ -90,19 +89,7 @@ class ArchitectureTest {
 
     private static JavaClasses classes(String directory) {
         return new ClassFileImporter()
-                .importPaths(Stream.of(
-                                "block-core",
-                                "nbd-server",
-                                "nbd-junit",
-                                "control",
-                                "repagent",
-                                "colo",
-                                "colo-junit",
-                                "backup",
-                                "cluster",
-                                "cli",
-                                "csi",
-                                "it")
+                .importPaths(Checkout.modules().stream()
                         .map(module -> ROOT.resolve(module).resolve(directory))
                         .filter(Files::exists)
                         .toList());
@@ -172,7 +159,7 @@ class ArchitectureTest {
         for (JavaClass type : PRODUCT) {
             Path file = Path.of(type.getSource().orElseThrow().getUri());
             modules.computeIfAbsent(type.getPackageName(), _ -> new TreeSet<>())
-                    .add(ROOT.relativize(file).getName(0));
+                    .add(ROOT.relativize(file).subpath(0, 2));
         }
         modules.values().removeIf(found -> found.size() == 1);
         assertEquals(Map.of(), modules);
@@ -228,7 +215,7 @@ class ArchitectureTest {
 
     @Test
     void the_packages_of_the_cluster_use_only_those_below_them() throws IOException {
-        List<Path> sources = productSources("cluster");
+        List<Path> sources = productSources("cluster/service");
         assertEquals(
                 new TreeSet<>(CLUSTER_ORDER),
                 new TreeSet<>(sources.stream().map(PackageGraph::packageOf).toList()),
@@ -248,7 +235,11 @@ class ArchitectureTest {
     @Test
     void the_layers_of_the_hub_use_only_lower_ones() throws IOException {
         assertLayers(
-                "repagent", "repagent.hub.storage", "repagent.hub.admission", "repagent.hub.failover", "repagent.hub");
+                "recovery/hub",
+                "repagent.hub.storage",
+                "repagent.hub.admission",
+                "repagent.hub.failover",
+                "repagent.hub");
     }
 
     /// Checks the packages from the bottom. The last one contains the others.
@@ -272,7 +263,7 @@ class ArchitectureTest {
     void guests_do_not_depend_on_mounts() throws IOException {
         assertEquals(
                 List.of(),
-                PackageGraph.read(productSources("cluster")).references().stream()
+                PackageGraph.read(productSources("cluster/service")).references().stream()
                         .filter(it ->
                                 it.from().startsWith("cluster.guest") && it.to().matches("cluster.(claim|mount).*"))
                         .toList());
@@ -282,7 +273,7 @@ class ArchitectureTest {
     @Test
     void the_packages_of_the_pair_and_the_cluster_are_small() throws IOException {
         Map<String, Integer> sizes = new TreeMap<>();
-        productSources("colo|cluster").stream()
+        productSources("colo/.*|cluster/service").stream()
                 .filter(it -> !it.endsWith("package-info.java"))
                 .forEach(it -> sizes.merge(PackageGraph.packageOf(it), 1, Integer::sum));
         sizes.remove("colo.machine");
@@ -290,15 +281,15 @@ class ArchitectureTest {
         assertEquals(Map.of(), sizes);
     }
 
-    /// @param modules a regular expression for the modules' names
-    private static List<Path> productSources(String modules) throws IOException {
-        try (Stream<Path> all = Files.list(ROOT)) {
-            return all.filter(it -> it.getFileName().toString().matches(modules))
-                    .flatMap(ArchitectureTest::sources)
-                    .filter(it -> it.toString().contains("/src/main/java/dev/lockstep/"))
-                    .sorted()
-                    .toList();
-        }
+    /// @param modules a regular expression for the modules' directories
+    private static List<Path> productSources(String modules) {
+        return Checkout.modules().stream()
+                .filter(it -> it.matches(modules))
+                .map(ROOT::resolve)
+                .flatMap(ArchitectureTest::sources)
+                .filter(it -> it.toString().contains("/src/main/java/dev/lockstep/"))
+                .sorted()
+                .toList();
     }
 
     /// Bridge methods, and the interfaces that make the compiler emit them, count as deprecated.
@@ -430,23 +421,5 @@ class ArchitectureTest {
         } catch (IOException e) {
             throw new UncheckedIOException(e);
         }
-    }
-
-    /// A warning only: a hard limit splits classes that belong together.
-    @Test
-    void long_files_are_reported() throws IOException {
-        List<String> tooLong = new ArrayList<>();
-        // The build directories are left out, because the static checks may be changing them.
-        try (Stream<Path> modules = Files.list(ROOT)) {
-            for (Path file : modules.flatMap(ArchitectureTest::sources).toList()) {
-                try (Stream<String> lines = Files.lines(file)) {
-                    long count = lines.count();
-                    if (count > FILE_LINES_MAX) {
-                        tooLong.add("%s has %d lines".formatted(ROOT.relativize(file), count));
-                    }
-                }
-            }
-        }
-        tooLong.forEach(file -> System.out.printf("[WARNING] %s; split it if it has more than one job%n", file));
     }
 }

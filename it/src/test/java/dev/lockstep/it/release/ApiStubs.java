@@ -70,7 +70,7 @@ final class ApiStubs {
 
     static void main(String[] arguments) throws IOException {
         Path root = Path.of(arguments[0]);
-        if (!modules(root).containsAll(List.of(root.resolve("nbd-junit"), root.resolve("colo-junit")))) {
+        if (!modules(root).containsAll(List.of(root.resolve("junit/nbd"), root.resolve("junit/colo")))) {
             throw new IOException("the JUnit modules of %s are not compiled; run mvn compile there".formatted(root));
         }
         Files.write(Path.of(arguments[1]), new ApiStubs(root, true).jar());
@@ -78,7 +78,7 @@ final class ApiStubs {
 
     /// Lists the directories of the library modules.
     static List<Path> modules(Path root) throws IOException {
-        try (Stream<Path> all = Files.list(root)) {
+        try (Stream<Path> all = Files.walk(root, 2)) {
             return all.filter(module -> Files.isDirectory(module.resolve("target/classes/dev"))
                             && !NOT_LIBRARIES.contains(module.getFileName().toString()))
                     .sorted()
