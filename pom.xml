@@ -12,10 +12,11 @@
     <module>block-core</module>
     <module>nbd-server</module>
     <module>junit/nbd</module>
+    <module>colo/driver</module>
     <module>control</module>
     <module>colo/pair</module>
+    <module>colo/vm</module>
     <module>recovery/hub</module>
-    <module>colo-all</module>
     <module>junit/colo</module>
     <module>recovery/backup</module>
     <module>cluster/service</module>
@@ -100,8 +101,19 @@
       </dependency>
       <dependency>
         <groupId>dev.lockstep</groupId>
-        <artifactId>colo-core</artifactId>
+        <artifactId>colo-driver</artifactId>
         <version>${project.version}</version>
+      </dependency>
+      <dependency>
+        <groupId>dev.lockstep</groupId>
+        <artifactId>colo-vm</artifactId>
+        <version>${project.version}</version>
+      </dependency>
+      <dependency>
+        <groupId>dev.lockstep</groupId>
+        <artifactId>colo</artifactId>
+        <version>${project.version}</version>
+        <type>test-jar</type>
       </dependency>
       <dependency>
         <groupId>dev.lockstep</groupId>

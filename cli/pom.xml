@@ -16,7 +16,11 @@
   <dependencies>
     <dependency>
       <groupId>dev.lockstep</groupId>
-      <artifactId>colo</artifactId>
+      <artifactId>colo-vm</artifactId>
+    </dependency>
+    <dependency>
+      <groupId>dev.lockstep</groupId>
+      <artifactId>repagent</artifactId>
     </dependency>
     <dependency>
       <groupId>dev.lockstep</groupId>

@@ -136,7 +136,17 @@
         </dependency>
         <dependency>
           <groupId>dev.lockstep</groupId>
-          <artifactId>colo-core</artifactId>
+          <artifactId>colo-driver</artifactId>
+          <version>${project.version}</version>
+        </dependency>
+        <dependency>
+          <groupId>dev.lockstep</groupId>
+          <artifactId>colo</artifactId>
+          <version>${project.version}</version>
+        </dependency>
+        <dependency>
+          <groupId>dev.lockstep</groupId>
+          <artifactId>colo-vm</artifactId>
           <version>${project.version}</version>
         </dependency>
         <dependency>

@@ -17,7 +17,7 @@
   <dependencies>
     <dependency>
       <groupId>dev.lockstep</groupId>
-      <artifactId>colo-core</artifactId>
+      <artifactId>colo</artifactId>
     </dependency>
     <dependency>
       <groupId>dev.lockstep</groupId>

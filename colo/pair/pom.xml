@@ -7,12 +7,8 @@
     <version>0.2.0-SNAPSHOT</version>
     <relativePath>../../pom.xml</relativePath>
   </parent>
-  <artifactId>colo-core</artifactId>
+  <artifactId>colo</artifactId>
   <description>Replication: a disk on a primary and its copy on a secondary.</description>
-
-  <properties>
-    <lockstep.module>dev.lockstep.colo</lockstep.module>
-  </properties>
 
   <dependencies>
     <dependency>
@@ -24,6 +20,22 @@
       <artifactId>slf4j-api</artifactId>
     </dependency>
   </dependencies>
+  <build>
+    <plugins>
+      <plugin>
+        <!-- The supervisor's simulation runs on the pair's. -->
+        <groupId>org.apache.maven.plugins</groupId>
+        <artifactId>maven-jar-plugin</artifactId>
+        <executions>
+          <execution>
+            <goals>
+              <goal>test-jar</goal>
+            </goals>
+          </execution>
+        </executions>
+      </plugin>
+    </plugins>
+  </build>
   <profiles>
     <profile>
       <!-- What is built without tests must not ask for those of another module. -->

@@ -16,11 +16,6 @@
       <artifactId>control</artifactId>
     </dependency>
     <dependency>
-      <!-- Only for the clocks and for PairTls, which the released HubOptions contains. -->
-      <groupId>dev.lockstep</groupId>
-      <artifactId>colo-core</artifactId>
-    </dependency>
-    <dependency>
       <groupId>org.slf4j</groupId>
       <artifactId>slf4j-api</artifactId>
     </dependency>

@@ -1,6 +1,7 @@
 package dev.lockstep.block.checksum;
 
-import dev.lockstep.block.checksum.RangeSet.Run;
+import dev.lockstep.block.RangeSet;
+import dev.lockstep.block.RangeSet.Run;
 import java.util.EnumMap;
 import java.util.List;
 import java.util.Map;

@@ -2,9 +2,9 @@ package dev.lockstep.block.checksum;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Digests;
+import dev.lockstep.block.RangeSet.Run;
 import dev.lockstep.block.checksum.BlockLedger.Entry;
 import dev.lockstep.block.checksum.BlockLedger.Trust;
-import dev.lockstep.block.checksum.RangeSet.Run;
 import dev.lockstep.block.format.HostFile;
 import java.nio.BufferUnderflowException;
 import java.nio.ByteBuffer;

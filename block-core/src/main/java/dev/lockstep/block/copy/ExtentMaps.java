@@ -2,7 +2,7 @@ package dev.lockstep.block.copy;
 
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.Extent.Kind;
-import dev.lockstep.block.checksum.RangeSet;
+import dev.lockstep.block.RangeSet;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.function.LongFunction;

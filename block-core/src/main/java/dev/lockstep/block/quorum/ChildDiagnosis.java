@@ -1,7 +1,7 @@
 package dev.lockstep.block.quorum;
 
 import dev.lockstep.block.BlockException;
-import dev.lockstep.block.checksum.RangeSet;
+import dev.lockstep.block.RangeSet;
 import dev.lockstep.block.quorum.ChildStatus.State;
 import dev.lockstep.block.quorum.member.Admission;
 import dev.lockstep.block.quorum.vote.ChildIo;

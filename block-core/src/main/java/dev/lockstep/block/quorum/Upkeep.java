@@ -5,7 +5,7 @@ import static dev.lockstep.block.Units.SECTOR_BYTES;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
-import dev.lockstep.block.checksum.RangeSet.Run;
+import dev.lockstep.block.RangeSet.Run;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.quorum.member.Arrival;
 import dev.lockstep.block.quorum.member.Membership;

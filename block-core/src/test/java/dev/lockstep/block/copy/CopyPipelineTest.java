@@ -5,8 +5,8 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
-import dev.lockstep.block.checksum.RangeSet;
-import dev.lockstep.block.checksum.RangeSet.Run;
+import dev.lockstep.block.RangeSet;
+import dev.lockstep.block.RangeSet.Run;
 import dev.lockstep.block.copy.CopyPipeline.Step;
 import java.time.Duration;
 import java.util.List;

@@ -12,8 +12,8 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.RangeSet;
 import dev.lockstep.block.WriteFlag;
-import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.drive.SimulatedDrive.Fault;
 import dev.lockstep.block.quorum.QuorumOptions.ReadPattern;
 import dev.lockstep.block.quorum.SimulatedChild.Kind;

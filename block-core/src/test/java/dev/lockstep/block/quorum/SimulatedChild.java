@@ -2,8 +2,8 @@ package dev.lockstep.block.quorum;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.RangeSet;
 import dev.lockstep.block.WriteFlag;
-import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.drive.SimulatedDrive;
 import dev.lockstep.block.drive.SimulatedFile;
 import dev.lockstep.block.file.FileVersion;

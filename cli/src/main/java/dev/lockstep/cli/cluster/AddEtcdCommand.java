@@ -11,7 +11,7 @@ import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.etcd.EtcdMember;
 import dev.lockstep.cluster.setup.ManagedEtcd;
 import dev.lockstep.cluster.setup.SystemServices;
-import dev.lockstep.colo.runtime.Deadline;
+import dev.lockstep.runtime.Deadline;
 import java.io.IOException;
 import java.nio.file.Path;
 import java.time.Duration;

@@ -7,7 +7,7 @@ import dev.lockstep.cluster.ClusterStatus;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.procedure.Waiting;
 import dev.lockstep.cluster.report.VolumeStatus;
-import dev.lockstep.colo.runtime.Task;
+import dev.lockstep.runtime.Task;
 import java.io.IOException;
 import java.util.concurrent.Callable;
 import picocli.CommandLine.Mixin;

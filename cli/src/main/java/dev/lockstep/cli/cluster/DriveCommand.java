@@ -11,7 +11,7 @@ import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.procedure.Waiting;
 import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.setup.SystemServices;
-import dev.lockstep.colo.runtime.Task;
+import dev.lockstep.runtime.Task;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;

@@ -14,6 +14,7 @@ import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.volume.AttachedVolume;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.nbd.server.MutualTls;
 import java.io.IOException;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -152,9 +153,9 @@ final class AttachCommand implements Callable<Integer> {
 
     private void checkAddresses(boolean isProtectedOrAllowed) {
         try {
-            PairTls.checkPrivate("--export", export, isProtectedOrAllowed);
+            MutualTls.checkPrivate("--export", export, isProtectedOrAllowed);
             if (monitor != null) {
-                PairTls.checkPrivate("--monitor", monitor, isProtectedOrAllowed);
+                MutualTls.checkPrivate("--monitor", monitor, isProtectedOrAllowed);
             }
         } catch (IllegalArgumentException e) {
             throw new UsageError(String.valueOf(e.getMessage()));

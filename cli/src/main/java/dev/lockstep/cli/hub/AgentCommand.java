@@ -27,6 +27,7 @@ import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.Exports;
 import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.nbd.server.MutualTls;
 import dev.lockstep.nbd.server.NbdServer;
 import dev.lockstep.nbd.server.ServerOptions;
 import dev.lockstep.qmp.QmpServer;
@@ -166,9 +167,9 @@ public final class AgentCommand implements Callable<Integer> {
         socketAccess.check(export instanceof Address.Unix);
         PairTls tls = tlsOptions.tls();
         try {
-            PairTls.checkPrivate("--export", export, insecure || tls.isOn());
+            MutualTls.checkPrivate("--export", export, insecure || tls.isOn());
             if (monitor != null) {
-                PairTls.checkPrivate("--monitor", monitor, insecure || tls.isOn());
+                MutualTls.checkPrivate("--monitor", monitor, insecure || tls.isOn());
             }
             AgentOptions options = AgentOptions.of(name, hub, tls.client(hub), freezeHook, insecure);
             tls.check();

@@ -1,9 +1,9 @@
 package dev.lockstep.csi;
 
 import com.google.protobuf.MessageLite;
-import dev.lockstep.colo.runtime.Notifier;
-import dev.lockstep.colo.runtime.Task;
 import dev.lockstep.csi.wire.Csi;
+import dev.lockstep.runtime.Notifier;
+import dev.lockstep.runtime.Task;
 import io.grpc.Context;
 import io.grpc.MethodDescriptor;
 import io.grpc.ServerServiceDefinition;

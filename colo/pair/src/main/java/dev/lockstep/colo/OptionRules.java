@@ -1,6 +1,7 @@
 package dev.lockstep.colo;
 
 import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.server.MutualTls;
 import java.time.Duration;
 import java.util.regex.Pattern;
 
@@ -41,7 +42,7 @@ public final class OptionRules {
 
     /// Rejects an unprotected address that other hosts can reach.
     public static void checkPrivate(String option, Address address, boolean insecure) {
-        PairTls.checkPrivate(option, address, insecure);
+        MutualTls.checkPrivate(option, address, insecure);
     }
 
     /// Rejects a peer address that is the node's own.

@@ -1,13 +1,8 @@
 package dev.lockstep.colo;
 
-import dev.lockstep.nbd.Address;
-import dev.lockstep.nbd.UriTls;
-import dev.lockstep.nbd.server.ServerOptions;
-import dev.lockstep.nbd.tls.ClientTls;
-import dev.lockstep.nbd.tls.ServerTls;
+import dev.lockstep.nbd.server.MutualTls;
 import dev.lockstep.nbd.tls.TlsCredentials;
 import dev.lockstep.nbd.tls.TlsCredentials.Endpoint;
-import java.io.IOException;
 import java.nio.file.Path;
 import org.jspecify.annotations.Nullable;
 
@@ -21,7 +16,7 @@ import org.jspecify.annotations.Nullable;
 public record PairTls(
         @Nullable TlsCredentials server,
         @Nullable TlsCredentials client,
-        @Nullable String hostname) {
+        @Nullable String hostname) implements MutualTls {
     /// No TLS.
     public static final PairTls NONE = new PairTls(null, null, null);
 
@@ -42,52 +37,5 @@ public record PairTls(
                 TlsCredentials.pskFile(file, Endpoint.SERVER, username),
                 TlsCredentials.pskFile(file, Endpoint.CLIENT, username),
                 null);
-    }
-
-    /// Rejects an unprotected address that other hosts can reach, unless `insecure` is set.
-    public static void checkPrivate(String option, Address address, boolean insecure) {
-        if (!insecure && !address.isLoopback()) {
-            throw new IllegalArgumentException(
-                    ("%s %s can be reached from other hosts, and neither encryption nor authentication protects "
-                                    + "it. Use a loopback address, configure TLS, or pass --insecure")
-                            .formatted(option, address));
-        }
-    }
-
-    /// Whether TLS is configured.
-    public boolean isOn() {
-        return server != null;
-    }
-
-    /// Checks that the credential files can be loaded.
-    ///
-    /// @throws IOException with a message that names the faulty file
-    public void check() throws IOException {
-        if (server != null && client != null) {
-            server.check();
-            client.check();
-        }
-    }
-
-    /// Returns the TLS settings for a listener, or null for no TLS.
-    public @Nullable ServerTls server(Address address) {
-        return server != null && address instanceof Address.Tcp ? ServerTls.required(server) : null;
-    }
-
-    /// Returns the options for an NBD server on an address.
-    public ServerOptions serverOptions(Address address) {
-        return ServerOptions.DEFAULT.withTls(server(address));
-    }
-
-    /// Returns the TLS settings for a connection to an address, or null for no TLS.
-    public @Nullable ClientTls client(Address address) {
-        return client != null && address instanceof Address.Tcp
-                ? ClientTls.required(client).withHostname(hostname)
-                : null;
-    }
-
-    /// Returns the TLS part of the URI of an export on an address, or null for no TLS.
-    public @Nullable UriTls uri(Address address) {
-        return server(address) == null ? null : UriTls.DEFAULT;
     }
 }

@@ -74,7 +74,7 @@ class ArchitectureTest {
     private static final Pattern REAL_RUNTIME = Pattern.compile(String.join(
             "|",
             "java.lang.System.(nanoTime|currentTimeMillis).*",
-            "dev.lockstep.colo.runtime.(Time|HostRuntime).await.*",
+            "dev.lockstep.runtime.(Time|HostRuntime).await.*",
             "java.time.(\\w+.now\\(|Clock\\.|InstantSource\\.).*|java.util.Date.<init>\\(\\)",
             "java.lang.Thread.(<init>|of[A-Z]|start|sleep|join).*",
             "java.util.(Timer|concurrent.(\\w*Executor\\w*|ForkJoinPool|CompletableFuture))\\..*",
@@ -113,17 +113,6 @@ class ArchitectureTest {
     }
 
     @Test
-    void the_pair_does_not_depend_on_the_supervisor() {
-        noClasses()
-                .that()
-                .resideOutsideOfPackages("dev.lockstep.colo.vm..", "dev.lockstep.cli..")
-                .should()
-                .dependOnClassesThat()
-                .resideInAPackage("dev.lockstep.colo.vm..")
-                .check(PRODUCT);
-    }
-
-    @Test
     void shared_command_line_code_does_not_depend_on_commands() {
         noClasses()
                 .that()
@@ -138,17 +127,6 @@ class ArchitectureTest {
                 .should()
                 .dependOnClassesThat()
                 .haveNameMatching("dev.lockstep.cli.(?!common[.]|server[.]).*")
-                .check(PRODUCT);
-    }
-
-    @Test
-    void the_agent_and_the_hub_share_only_the_tls_settings_and_the_clocks_with_the_pair() {
-        noClasses()
-                .that()
-                .resideInAPackage("dev.lockstep.repagent..")
-                .should()
-                .dependOnClassesThat()
-                .haveNameMatching("dev.lockstep.colo.(?!PairTls$|runtime\\.).*")
                 .check(PRODUCT);
     }
 

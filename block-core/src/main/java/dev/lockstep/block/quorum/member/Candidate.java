@@ -1,6 +1,6 @@
 package dev.lockstep.block.quorum.member;
 
-import dev.lockstep.block.checksum.RangeSet;
+import dev.lockstep.block.RangeSet;
 import dev.lockstep.block.file.FileVersion;
 import dev.lockstep.block.quorum.member.Admission.Evidence;
 import dev.lockstep.block.quorum.member.Admission.History;

@@ -6,12 +6,12 @@ import static java.nio.charset.StandardCharsets.US_ASCII;
 
 import dev.lockstep.block.AbandonableCalls;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Digests;
 import dev.lockstep.block.ExtentLimit;
+import dev.lockstep.block.RangeSet;
+import dev.lockstep.block.RangeSet.Run;
 import dev.lockstep.block.Zeroes;
-import dev.lockstep.block.checksum.RangeSet;
-import dev.lockstep.block.checksum.RangeSet.Run;
 import dev.lockstep.block.graph.Gate;
-import dev.lockstep.block.journal.JournalEntry;
 import dev.lockstep.block.quorum.member.Admission.Likeness;
 import dev.lockstep.block.quorum.member.Admission.Link;
 import dev.lockstep.block.quorum.vote.ChildIo;
@@ -126,7 +126,7 @@ final class ContentCheck {
                 for (int index = 0; index < data.limit(); index += SECTOR_BYTES) {
                     ByteBuffer sector = data.slice(index, Math.min(SECTOR_BYTES, data.limit() - index));
                     if (!subject.explained.intersects(at + index, at + index + sector.limit())) {
-                        long sum = Zeroes.fill(sector) ? 0 : Integer.toUnsignedLong(JournalEntry.checksum(sector)) + 1;
+                        long sum = Zeroes.fill(sector) ? 0 : Integer.toUnsignedLong(Digests.crc32c(sector)) + 1;
                         sums.put(at + index, sum);
                     }
                 }

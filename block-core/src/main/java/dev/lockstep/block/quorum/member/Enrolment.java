@@ -3,7 +3,7 @@ package dev.lockstep.block.quorum.member;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.FileCalls;
-import dev.lockstep.block.checksum.RangeSet;
+import dev.lockstep.block.RangeSet;
 import dev.lockstep.block.quorum.member.Admission.Likeness;
 import dev.lockstep.block.quorum.member.Admission.Link;
 import dev.lockstep.block.quorum.member.Admission.Outcome;

@@ -2,8 +2,8 @@ package dev.lockstep.block.quorum.member;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.RangeLock;
+import dev.lockstep.block.RangeSet;
 import dev.lockstep.block.WriteFlag;
-import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Resizable;

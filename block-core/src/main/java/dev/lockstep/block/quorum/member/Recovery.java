@@ -1,7 +1,7 @@
 package dev.lockstep.block.quorum.member;
 
 import dev.lockstep.block.BlockException;
-import dev.lockstep.block.checksum.RangeSet;
+import dev.lockstep.block.RangeSet;
 import dev.lockstep.block.quorum.member.Admission.Link;
 import dev.lockstep.block.quorum.state.ChildImage;
 import dev.lockstep.block.quorum.state.StateCopy;

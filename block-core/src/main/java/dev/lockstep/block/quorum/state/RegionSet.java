@@ -1,6 +1,6 @@
 package dev.lockstep.block.quorum.state;
 
-import dev.lockstep.block.checksum.RangeSet;
+import dev.lockstep.block.RangeSet;
 import dev.lockstep.block.intent.WriteIntentFile;
 import java.io.DataInput;
 import java.io.DataOutput;

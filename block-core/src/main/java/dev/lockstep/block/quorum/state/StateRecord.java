@@ -2,10 +2,10 @@ package dev.lockstep.block.quorum.state;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
-import dev.lockstep.block.checksum.RangeSet;
-import dev.lockstep.block.checksum.RangeSet.Run;
+import dev.lockstep.block.Digests;
+import dev.lockstep.block.RangeSet;
+import dev.lockstep.block.RangeSet.Run;
 import dev.lockstep.block.file.FileVersion;
-import dev.lockstep.block.journal.JournalEntry;
 import java.io.ByteArrayInputStream;
 import java.io.ByteArrayOutputStream;
 import java.io.DataInputStream;
@@ -170,7 +170,7 @@ public record StateRecord(
         int length = slot.limit() - HEADER_BYTES;
         return slot.putLong(StateLayout.RECORD_MAGIC)
                 .putInt(length)
-                .putInt(JournalEntry.checksum(slot.slice(HEADER_BYTES, length)))
+                .putInt(Digests.crc32c(slot.slice(HEADER_BYTES, length)))
                 .rewind();
     }
 
@@ -181,7 +181,7 @@ public record StateRecord(
         int length = slot.getLong() == StateLayout.RECORD_MAGIC ? slot.getInt() : -1;
         if (length <= 0
                 || length > slot.limit() - HEADER_BYTES
-                || slot.getInt() != JournalEntry.checksum(slot.slice(HEADER_BYTES, length))) {
+                || slot.getInt() != Digests.crc32c(slot.slice(HEADER_BYTES, length))) {
             return StateCopy.Contents.NONE;
         }
         var in = new DataInputStream(new ByteArrayInputStream(slot.array(), slot.arrayOffset() + HEADER_BYTES, length));

@@ -3,8 +3,8 @@ package dev.lockstep.block.quorum.vote;
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
 import dev.lockstep.block.BlockException;
-import dev.lockstep.block.checksum.RangeSet;
-import dev.lockstep.block.checksum.RangeSet.Run;
+import dev.lockstep.block.RangeSet;
+import dev.lockstep.block.RangeSet.Run;
 import dev.lockstep.block.quorum.state.Ballot;
 import dev.lockstep.block.quorum.vote.FaultListener.Operation;
 import java.nio.ByteBuffer;

@@ -1,7 +1,7 @@
 package dev.lockstep.block.quorum.vote;
 
 import dev.lockstep.block.BlockException;
-import dev.lockstep.block.checksum.RangeSet;
+import dev.lockstep.block.RangeSet;
 import dev.lockstep.block.copy.CopyPipeline;
 import dev.lockstep.block.copy.CopyPipeline.Step;
 import java.nio.ByteBuffer;

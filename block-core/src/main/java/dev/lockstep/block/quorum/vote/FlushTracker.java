@@ -2,7 +2,7 @@ package dev.lockstep.block.quorum.vote;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
-import dev.lockstep.block.checksum.RangeSet;
+import dev.lockstep.block.RangeSet;
 import dev.lockstep.block.quorum.state.RegionSet;
 import java.util.ArrayList;
 import java.util.List;

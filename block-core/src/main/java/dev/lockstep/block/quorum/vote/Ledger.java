@@ -1,7 +1,7 @@
 package dev.lockstep.block.quorum.vote;
 
-import dev.lockstep.block.checksum.RangeSet;
-import dev.lockstep.block.checksum.RangeSet.Run;
+import dev.lockstep.block.RangeSet;
+import dev.lockstep.block.RangeSet.Run;
 import dev.lockstep.block.intent.WriteIntentFile;
 import dev.lockstep.block.quorum.state.ChildImage;
 import dev.lockstep.block.quorum.state.RegionSet;

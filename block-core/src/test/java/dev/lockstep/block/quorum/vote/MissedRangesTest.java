@@ -4,9 +4,9 @@ import static java.util.Objects.requireNonNull;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.RangeSet;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
-import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.intent.WriteIntentFile;
 import dev.lockstep.block.quorum.state.RegionSet;
 import dev.lockstep.block.quorum.state.StateRecord;

@@ -1,8 +1,8 @@
 package dev.lockstep.cluster.access;
 
 import dev.lockstep.block.text.TextFile;
-import dev.lockstep.colo.runtime.HostRuntime;
 import dev.lockstep.nbd.tls.TlsCredentials;
+import dev.lockstep.runtime.HostRuntime;
 import java.io.IOException;
 import java.nio.charset.StandardCharsets;
 import java.security.GeneralSecurityException;

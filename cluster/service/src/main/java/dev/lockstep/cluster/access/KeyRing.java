@@ -1,9 +1,9 @@
 package dev.lockstep.cluster.access;
 
 import dev.lockstep.block.text.TextFile;
-import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.nbd.tls.PskSessions;
 import dev.lockstep.nbd.tls.TlsCredentials;
+import dev.lockstep.runtime.Time;
 import java.io.IOException;
 import java.nio.file.Path;
 import java.util.HashMap;

@@ -27,7 +27,7 @@ import dev.lockstep.cluster.snapshot.SnapshotService;
 import dev.lockstep.cluster.snapshot.record.Snapshot;
 import dev.lockstep.cluster.snapshot.record.SnapshotGroup;
 import dev.lockstep.cluster.snapshot.record.SnapshotIndex;
-import dev.lockstep.colo.runtime.Time;
+import dev.lockstep.runtime.Time;
 import java.io.IOException;
 import java.time.Instant;
 import java.util.ArrayList;

@@ -9,7 +9,7 @@ import dev.lockstep.cluster.host.Drive;
 import dev.lockstep.cluster.pool.Pool;
 import dev.lockstep.cluster.schedule.Schedule;
 import dev.lockstep.cluster.snapshot.SnapshotHost;
-import dev.lockstep.colo.runtime.Deadline;
+import dev.lockstep.runtime.Deadline;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.NoSuchFileException;

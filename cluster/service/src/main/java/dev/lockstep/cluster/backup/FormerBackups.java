@@ -8,7 +8,7 @@ import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.schedule.Schedule;
 import dev.lockstep.cluster.schedule.ScheduledRun;
 import dev.lockstep.cluster.schedule.Target;
-import dev.lockstep.colo.runtime.Time;
+import dev.lockstep.runtime.Time;
 import java.io.IOException;
 import java.time.Instant;
 import java.util.Comparator;

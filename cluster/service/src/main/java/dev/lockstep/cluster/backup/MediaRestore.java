@@ -8,7 +8,7 @@ import dev.lockstep.cluster.guest.domain.DomainXml;
 import dev.lockstep.cluster.guest.domain.Medium;
 import dev.lockstep.cluster.procedure.MediaVolumes;
 import dev.lockstep.cluster.report.VolumeStatus;
-import dev.lockstep.colo.runtime.Task;
+import dev.lockstep.runtime.Task;
 import java.io.IOException;
 import java.nio.file.Path;
 import java.util.HashMap;

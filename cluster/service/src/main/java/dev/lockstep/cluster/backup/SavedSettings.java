@@ -8,7 +8,7 @@ import dev.lockstep.cluster.schedule.Schedule;
 import dev.lockstep.cluster.schedule.ScheduleCalls;
 import dev.lockstep.cluster.schedule.ScheduleIndex;
 import dev.lockstep.cluster.schedule.Target;
-import dev.lockstep.colo.runtime.Task;
+import dev.lockstep.runtime.Task;
 import java.io.IOException;
 import java.util.ArrayList;
 import java.util.List;

@@ -1,7 +1,7 @@
 package dev.lockstep.cluster.catalog;
 
 import dev.lockstep.cluster.advice.Note;
-import dev.lockstep.colo.runtime.Loop;
+import dev.lockstep.runtime.Loop;
 import java.io.IOException;
 
 /// The catalog cannot be read or changed, for a cause that has advice.

@@ -1,6 +1,6 @@
 package dev.lockstep.cluster.catalog;
 
-import dev.lockstep.colo.runtime.HostRuntime;
+import dev.lockstep.runtime.HostRuntime;
 import java.util.HexFormat;
 import java.util.Map;
 import java.util.Optional;

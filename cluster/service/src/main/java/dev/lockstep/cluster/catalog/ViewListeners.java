@@ -1,7 +1,7 @@
 package dev.lockstep.cluster.catalog;
 
-import dev.lockstep.colo.runtime.Task;
-import dev.lockstep.colo.runtime.Time;
+import dev.lockstep.runtime.Task;
+import dev.lockstep.runtime.Time;
 import java.time.Duration;
 import java.util.List;
 import java.util.concurrent.CopyOnWriteArrayList;

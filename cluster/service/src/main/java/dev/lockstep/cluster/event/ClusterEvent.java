@@ -1,6 +1,6 @@
 package dev.lockstep.cluster.event;
 
-import dev.lockstep.colo.runtime.Time;
+import dev.lockstep.runtime.Time;
 import java.util.Collection;
 import java.util.List;
 import java.util.Objects;

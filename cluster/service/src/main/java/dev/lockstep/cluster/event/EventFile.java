@@ -2,7 +2,7 @@ package dev.lockstep.cluster.event;
 
 import dev.lockstep.block.AtomicFile;
 import dev.lockstep.cluster.catalog.RecordJson;
-import dev.lockstep.colo.runtime.Task;
+import dev.lockstep.runtime.Task;
 import java.io.IOException;
 import java.io.InputStream;
 import java.nio.charset.StandardCharsets;

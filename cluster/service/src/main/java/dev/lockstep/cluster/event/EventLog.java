@@ -1,9 +1,9 @@
 package dev.lockstep.cluster.event;
 
 import dev.lockstep.block.file.FileErrors;
-import dev.lockstep.colo.runtime.Loop;
-import dev.lockstep.colo.runtime.Notifier;
-import dev.lockstep.colo.runtime.Task;
+import dev.lockstep.runtime.Loop;
+import dev.lockstep.runtime.Notifier;
+import dev.lockstep.runtime.Task;
 import java.io.IOException;
 import java.nio.file.Path;
 import java.time.Duration;

@@ -1,8 +1,8 @@
 package dev.lockstep.cluster.guest;
 
 import com.fasterxml.jackson.databind.JsonNode;
-import dev.lockstep.colo.runtime.Task;
 import dev.lockstep.qmp.Json;
+import dev.lockstep.runtime.Task;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.HashMap;

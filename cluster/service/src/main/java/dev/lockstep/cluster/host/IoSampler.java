@@ -1,9 +1,9 @@
 package dev.lockstep.cluster.host;
 
 import dev.lockstep.cluster.report.IoRates;
-import dev.lockstep.colo.runtime.Loop;
 import dev.lockstep.nbd.RequestStatistics;
 import dev.lockstep.nbd.RequestStatistics.Operation;
+import dev.lockstep.runtime.Loop;
 import java.time.Duration;
 import java.util.Arrays;
 import java.util.HashMap;

@@ -3,7 +3,7 @@ package dev.lockstep.cluster.host;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.colo.machine.Membership;
-import dev.lockstep.colo.runtime.Deadline;
+import dev.lockstep.runtime.Deadline;
 import java.time.Duration;
 import java.util.Map;
 import java.util.function.Predicate;

@@ -2,8 +2,8 @@ package dev.lockstep.cluster.importer;
 
 import dev.lockstep.block.Units;
 import dev.lockstep.cluster.guest.domain.DomainDisk;
-import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.colo.volume.ReadOnlyExports;
+import dev.lockstep.runtime.Time;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.Optional;

@@ -1,8 +1,8 @@
 package dev.lockstep.cluster.mount;
 
 import dev.lockstep.block.file.ExclusiveDevices;
-import dev.lockstep.colo.runtime.Deadline;
-import dev.lockstep.colo.runtime.Task;
+import dev.lockstep.runtime.Deadline;
+import dev.lockstep.runtime.Task;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.NoSuchFileException;

@@ -2,8 +2,8 @@ package dev.lockstep.cluster.mount;
 
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.ClaimOwner;
-import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.control.command.Argument;
+import dev.lockstep.runtime.Time;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 

@@ -8,7 +8,7 @@ import dev.lockstep.cluster.claim.MountServerLink;
 import dev.lockstep.cluster.snapshot.Inventory;
 import dev.lockstep.cluster.volume.VolumeClient;
 import dev.lockstep.colo.PairTls;
-import dev.lockstep.colo.runtime.Task;
+import dev.lockstep.runtime.Task;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;

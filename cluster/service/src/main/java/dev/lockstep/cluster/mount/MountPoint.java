@@ -4,7 +4,7 @@ import static java.lang.foreign.ValueLayout.JAVA_INT;
 
 import dev.lockstep.block.posix.Libc;
 import dev.lockstep.cluster.catalog.ClaimOwner;
-import dev.lockstep.colo.runtime.Task;
+import dev.lockstep.runtime.Task;
 import dev.lockstep.unix.Descriptor;
 import dev.lockstep.unix.MountTable;
 import dev.lockstep.unix.Syscall;

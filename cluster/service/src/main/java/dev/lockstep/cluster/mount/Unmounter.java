@@ -1,7 +1,7 @@
 package dev.lockstep.cluster.mount;
 
 import dev.lockstep.cluster.catalog.ClaimOwner;
-import dev.lockstep.colo.runtime.Task;
+import dev.lockstep.runtime.Task;
 import dev.lockstep.unix.MountTable;
 import java.io.IOException;
 import java.nio.file.Path;

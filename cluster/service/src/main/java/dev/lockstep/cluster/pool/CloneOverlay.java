@@ -18,7 +18,7 @@ import dev.lockstep.block.overlay.ByteBudget;
 import dev.lockstep.block.overlay.DurableStore;
 import dev.lockstep.block.overlay.MapHeader;
 import dev.lockstep.colo.node.ImageLayer;
-import dev.lockstep.colo.runtime.Task;
+import dev.lockstep.runtime.Task;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.file.Files;

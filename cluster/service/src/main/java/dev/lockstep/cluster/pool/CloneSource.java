@@ -6,7 +6,7 @@ import dev.lockstep.block.Extent;
 import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.checksum.BadBlock;
 import dev.lockstep.block.filter.FilterDevice;
-import dev.lockstep.colo.runtime.Time;
+import dev.lockstep.runtime.Time;
 import java.nio.ByteBuffer;
 import java.time.Duration;
 import java.util.List;

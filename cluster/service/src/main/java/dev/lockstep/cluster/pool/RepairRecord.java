@@ -2,7 +2,7 @@ package dev.lockstep.cluster.pool;
 
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.DriveRecord;
-import dev.lockstep.colo.runtime.Time;
+import dev.lockstep.runtime.Time;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;

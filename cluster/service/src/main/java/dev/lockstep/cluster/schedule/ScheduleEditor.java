@@ -9,7 +9,7 @@ import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.cluster.schedule.ScheduleIndex.Assignment;
 import dev.lockstep.cluster.volume.VolumeClaim;
-import dev.lockstep.colo.runtime.Time;
+import dev.lockstep.runtime.Time;
 import java.io.IOException;
 import java.util.ArrayList;
 import java.util.List;

@@ -6,7 +6,7 @@ import dev.lockstep.cluster.access.SetupFiles;
 import dev.lockstep.cluster.etcd.EtcdMember;
 import dev.lockstep.cluster.host.HostConfig;
 import dev.lockstep.cluster.pool.DirectoryPool;
-import dev.lockstep.colo.runtime.Task;
+import dev.lockstep.runtime.Task;
 import java.io.IOException;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.FileSystems;

@@ -16,7 +16,7 @@ import dev.lockstep.cluster.volume.VolumeClaim;
 import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.node.ReplicaSnapshots;
-import dev.lockstep.colo.runtime.Deadline;
+import dev.lockstep.runtime.Deadline;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.ArrayList;

@@ -1,6 +1,5 @@
 package dev.lockstep.cluster.snapshot;
 
-import dev.lockstep.block.clientlib.Answer;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.VolumeRecord;

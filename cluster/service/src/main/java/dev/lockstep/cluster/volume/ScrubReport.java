@@ -10,7 +10,7 @@ import dev.lockstep.cluster.catalog.ScrubSettings;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.plan.ScrubSchedule;
 import dev.lockstep.cluster.report.VolumeStatus;
-import dev.lockstep.colo.runtime.Time;
+import dev.lockstep.runtime.Time;
 import java.time.Duration;
 import java.util.List;
 import java.util.Optional;

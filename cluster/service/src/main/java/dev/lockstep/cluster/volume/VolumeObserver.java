@@ -7,7 +7,7 @@ import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.host.LocalHost;
 import dev.lockstep.cluster.host.StatusSample;
 import dev.lockstep.cluster.report.VolumeStatus;
-import dev.lockstep.colo.runtime.Deadline;
+import dev.lockstep.runtime.Deadline;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.Map;

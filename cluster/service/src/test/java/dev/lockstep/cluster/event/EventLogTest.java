@@ -6,10 +6,10 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.Slow;
-import dev.lockstep.colo.runtime.Task;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.qmp.Json;
+import dev.lockstep.runtime.Task;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;

@@ -3,8 +3,8 @@ package dev.lockstep.cluster.service;
 import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import dev.lockstep.colo.runtime.Loop;
-import dev.lockstep.colo.runtime.Task;
+import dev.lockstep.runtime.Loop;
+import dev.lockstep.runtime.Task;
 import java.io.ByteArrayOutputStream;
 import java.io.IOException;
 import java.io.PrintStream;

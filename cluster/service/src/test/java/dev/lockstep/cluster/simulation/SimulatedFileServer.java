@@ -1,8 +1,8 @@
 package dev.lockstep.cluster.simulation;
 
 import dev.lockstep.block.BlockException;
-import dev.lockstep.colo.runtime.Notifier;
-import dev.lockstep.colo.runtime.Time;
+import dev.lockstep.runtime.Notifier;
+import dev.lockstep.runtime.Time;
 import java.time.Duration;
 
 /// The server of a directory that all hosts mount, such as a backup repository's on NFS.

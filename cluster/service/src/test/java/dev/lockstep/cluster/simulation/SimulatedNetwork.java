@@ -4,10 +4,10 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.cluster.call.Connection;
 import dev.lockstep.cluster.call.Network;
 import dev.lockstep.cluster.simulation.etcd.SimulatedKeys;
-import dev.lockstep.colo.runtime.Deadline;
-import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.client.RemoteOptions;
+import dev.lockstep.runtime.Deadline;
+import dev.lockstep.runtime.Time;
 import java.io.IOException;
 import java.time.Duration;
 

@@ -1,6 +1,6 @@
 package dev.lockstep.cluster.simulation;
 
-import dev.lockstep.colo.runtime.Task;
+import dev.lockstep.runtime.Task;
 import java.io.IOException;
 import java.lang.reflect.Constructor;
 import java.lang.reflect.Field;

@@ -1,6 +1,6 @@
 package dev.lockstep.cluster.simulation;
 
-import dev.lockstep.colo.runtime.HostRuntime;
+import dev.lockstep.runtime.HostRuntime;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.concurrent.locks.LockSupport;

@@ -1,7 +1,7 @@
 package dev.lockstep.cluster.simulation;
 
 import dev.lockstep.block.TimeLimits;
-import dev.lockstep.colo.runtime.Task;
+import dev.lockstep.runtime.Task;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.ArrayList;

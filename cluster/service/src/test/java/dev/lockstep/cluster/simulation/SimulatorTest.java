@@ -7,9 +7,9 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.cluster.catalog.RecordJson;
-import dev.lockstep.colo.runtime.Notifier;
-import dev.lockstep.colo.runtime.Task;
-import dev.lockstep.colo.runtime.Time;
+import dev.lockstep.runtime.Notifier;
+import dev.lockstep.runtime.Task;
+import dev.lockstep.runtime.Time;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;

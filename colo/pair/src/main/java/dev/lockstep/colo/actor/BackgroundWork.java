@@ -1,6 +1,6 @@
 package dev.lockstep.colo.actor;
 
-import dev.lockstep.colo.runtime.Notifier;
+import dev.lockstep.runtime.Notifier;
 import java.util.concurrent.Executor;
 import java.util.concurrent.atomic.AtomicInteger;
 

@@ -1,6 +1,6 @@
 package dev.lockstep.colo.disk;
 
-import dev.lockstep.colo.runtime.Notifier;
+import dev.lockstep.runtime.Notifier;
 import java.time.Duration;
 import java.util.Optional;
 import java.util.Set;

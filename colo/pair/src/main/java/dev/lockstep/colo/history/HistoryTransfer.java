@@ -3,7 +3,7 @@ package dev.lockstep.colo.history;
 import static dev.lockstep.block.journal.SavedRun.CLUSTER_BYTES;
 
 import dev.lockstep.block.Extent;
-import dev.lockstep.block.checksum.RangeSet;
+import dev.lockstep.block.RangeSet;
 import dev.lockstep.block.journal.LostClusters;
 import dev.lockstep.block.journal.SegmentSource;
 import dev.lockstep.block.journal.SnapshotDevice;

@@ -3,8 +3,8 @@ package dev.lockstep.colo.history;
 import static dev.lockstep.block.checksum.ChecksumFile.BLOCK_BYTES;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.RangeSet;
 import dev.lockstep.block.checksum.ChecksumDevice;
-import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.journal.Snapshot;
 import dev.lockstep.block.journal.SnapshotDevice;
 import dev.lockstep.colo.link.Peer;

@@ -3,7 +3,7 @@ package dev.lockstep.colo.link;
 import dev.lockstep.colo.machine.DiskContent;
 import dev.lockstep.colo.machine.Message;
 import dev.lockstep.colo.protocol.LinkProtocol;
-import dev.lockstep.colo.runtime.Task;
+import dev.lockstep.runtime.Task;
 import java.io.IOException;
 import java.io.InterruptedIOException;
 import java.time.Duration;

@@ -2,7 +2,6 @@ package dev.lockstep.colo.node;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Closer;
-import dev.lockstep.block.clientlib.Answer;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.raw.RawDevice;
 import dev.lockstep.colo.ColoMonitor;

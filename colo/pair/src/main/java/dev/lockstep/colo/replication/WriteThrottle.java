@@ -1,6 +1,6 @@
 package dev.lockstep.colo.replication;
 
-import dev.lockstep.colo.runtime.Notifier;
+import dev.lockstep.runtime.Notifier;
 import java.util.concurrent.TimeUnit;
 import java.util.function.BooleanSupplier;
 

@@ -1,7 +1,6 @@
 package dev.lockstep.colo.secondary;
 
 import dev.lockstep.block.BlockDevice;
-import dev.lockstep.block.clientlib.Answer;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.colo.integrity.BlockChecksums;
 import dev.lockstep.colo.integrity.RecoveryExport;

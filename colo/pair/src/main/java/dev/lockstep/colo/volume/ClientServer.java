@@ -1,6 +1,5 @@
 package dev.lockstep.colo.volume;
 
-import dev.lockstep.block.clientlib.Answer;
 import dev.lockstep.export.vhost.VhostUserServer;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Export;

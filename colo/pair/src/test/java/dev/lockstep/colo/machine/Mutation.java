@@ -2,8 +2,6 @@ package dev.lockstep.colo.machine;
 
 import dev.lockstep.colo.link.VolumeIdentity;
 import dev.lockstep.colo.machine.core.NodeState;
-import dev.lockstep.colo.vm.Policy;
-import dev.lockstep.colo.vm.Situation;
 
 /// Mutation testing hooks that make a simulated daemon deviate from the real one. The defaults change nothing.
 interface Mutation {
@@ -28,16 +26,6 @@ interface Mutation {
     /// Returns the rule for acknowledging writes.
     default Acknowledgement rule(NodeState node) {
         return node.acknowledgement();
-    }
-
-    /// Returns a supervisor's next step.
-    default Policy.Decision decide(Situation now) {
-        return Policy.decide(now);
-    }
-
-    /// Whether the relay waits for the whole memory before it commits a checkpoint.
-    default boolean waitsForMemory() {
-        return true;
     }
 
     /// Whether writes of an ended session are rejected.

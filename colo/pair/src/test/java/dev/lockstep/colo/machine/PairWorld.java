@@ -28,9 +28,8 @@ final class PairWorld extends World<PairHost> {
     final PairHost a = new PairHost(this, "A");
     final PairHost b = new PairHost(this, "B");
     final Network.Link link = network.link(a, b);
-    final SimulatedSupervisor.Outside outside = new SimulatedSupervisor.Outside();
-    private final SimulatedSupervisor supervisorA = new SimulatedSupervisor(this, a);
-    private final SimulatedSupervisor supervisorB = new SimulatedSupervisor(this, b);
+    private HostedGuest supervisorA = HostedGuest.NONE;
+    private HostedGuest supervisorB = HostedGuest.NONE;
     final List<InFlightWrite> sent = new ArrayList<>();
     final PairRuntime runtime = new PairRuntime(this);
 
@@ -48,6 +47,9 @@ final class PairWorld extends World<PairHost> {
 
     /// Whether a supervisor on each host runs the guest.
     boolean supervised;
+
+    /// Whether an operator has forced a failover, and so accepted the loss of data.
+    boolean forced;
 
     /// Whether the operator accepts no loss: nothing is forced or rolled back, and held writes are released only while
     /// the peer is switched off.
@@ -148,7 +150,9 @@ final class PairWorld extends World<PairHost> {
     }
 
     /// Runs a virtual machine with an arbiter through faults, and then until it is protected again.
-    void runVirtualMachine(int moves) {
+    void runVirtualMachine(int moves, HostedGuest onA, HostedGuest onB) {
+        supervisorA = onA;
+        supervisorB = onB;
         arbitrated = true;
         negotiates = true;
         supervised = true;
@@ -192,7 +196,7 @@ final class PairWorld extends World<PairHost> {
         new UnattendedPair(this, runtime, new PairScheduler(this, runtime, settings)).flap(times);
     }
 
-    SimulatedSupervisor supervisor(PairHost host) {
+    HostedGuest supervisor(PairHost host) {
         return host == a ? supervisorA : supervisorB;
     }
 

@@ -224,7 +224,7 @@ record UnattendedPair(PairWorld world, PairRuntime runtime, PairScheduler schedu
                 .ifPresent(host -> {
                     Advice advice = host.up().advice().orElseThrow();
                     if (force && advice.order().orElseThrow() instanceof Order.Failover failover) {
-                        world.outside.forced = true;
+                        world.forced = true;
                         advice = new Advice(advice.text(), Optional.of(new Order.Failover(failover.to(), true)), true);
                     }
                     scheduler.operator.applyAdvice(host, advice);

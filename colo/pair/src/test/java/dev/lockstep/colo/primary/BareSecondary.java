@@ -1,6 +1,5 @@
 package dev.lockstep.colo.primary;
 
-import dev.lockstep.block.clientlib.Answer;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.colo.PairTls;

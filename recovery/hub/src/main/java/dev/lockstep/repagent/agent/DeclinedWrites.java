@@ -1,6 +1,6 @@
 package dev.lockstep.repagent.agent;
 
-import dev.lockstep.block.checksum.RangeSet;
+import dev.lockstep.block.RangeSet;
 import java.util.List;
 import java.util.concurrent.locks.ReentrantLock;
 

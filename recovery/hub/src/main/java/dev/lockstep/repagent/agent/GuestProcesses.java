@@ -3,7 +3,7 @@ package dev.lockstep.repagent.agent;
 import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.file.SideFiles;
 import dev.lockstep.block.posix.Libc;
-import dev.lockstep.colo.runtime.Deadline;
+import dev.lockstep.runtime.Deadline;
 import dev.lockstep.unix.ProcessIdentity;
 import java.io.IOException;
 import java.nio.file.Files;

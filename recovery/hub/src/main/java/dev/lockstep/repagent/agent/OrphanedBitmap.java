@@ -1,8 +1,8 @@
 package dev.lockstep.repagent.agent;
 
 import dev.lockstep.block.BlockException;
-import dev.lockstep.colo.runtime.Deadline;
-import dev.lockstep.colo.runtime.Time;
+import dev.lockstep.runtime.Deadline;
+import dev.lockstep.runtime.Time;
 import java.time.Duration;
 import java.util.UUID;
 import java.util.concurrent.CountDownLatch;

@@ -1,12 +1,12 @@
 package dev.lockstep.repagent.agent;
 
 import dev.lockstep.block.Budgets;
-import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.Message.Point;
 import dev.lockstep.repagent.Message.RemoteIoRes;
 import dev.lockstep.repagent.Protocol;
 import dev.lockstep.repagent.agent.QueuedMessage.Write;
+import dev.lockstep.runtime.Time;
 import java.nio.ByteBuffer;
 import java.time.InstantSource;
 import java.util.ArrayDeque;

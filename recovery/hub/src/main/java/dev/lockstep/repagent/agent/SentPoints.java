@@ -1,9 +1,9 @@
 package dev.lockstep.repagent.agent;
 
-import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.repagent.Message.Ack;
 import dev.lockstep.repagent.Message.Point;
 import dev.lockstep.repagent.Protocol;
+import dev.lockstep.runtime.Time;
 import java.util.ArrayDeque;
 import java.util.Deque;
 import org.jspecify.annotations.Nullable;

@@ -1,7 +1,7 @@
 package dev.lockstep.repagent.hub;
 
-import dev.lockstep.colo.PairTls;
 import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.server.MutualTls;
 import dev.lockstep.repagent.Protocol;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -22,7 +22,7 @@ public record HubOptions(
         Address agents,
         Address exports,
         Address monitor,
-        PairTls tls,
+        MutualTls tls,
         Duration maxLag) {
     /// Creates a configuration with a `maxLag` of 10 seconds.
     public HubOptions(
@@ -32,7 +32,7 @@ public record HubOptions(
             Address agents,
             Address exports,
             Address monitor,
-            PairTls tls) {
+            MutualTls tls) {
         this(directory, keep, spaceBytes, agents, exports, monitor, tls, Protocol.DEFAULT_MAX_LAG);
     }
 
@@ -52,9 +52,9 @@ public record HubOptions(
                     "invalid --max-lag: use whole seconds, and at least 2, because an agent sends one recovery point a second");
         }
         boolean isOpen = insecure || tls.isOn();
-        PairTls.checkPrivate("--listen", agents, isOpen);
-        PairTls.checkPrivate("--export", exports, isOpen);
-        PairTls.checkPrivate("--monitor", monitor, isOpen);
+        MutualTls.checkPrivate("--listen", agents, isOpen);
+        MutualTls.checkPrivate("--export", exports, isOpen);
+        MutualTls.checkPrivate("--monitor", monitor, isOpen);
         return this;
     }
 }

@@ -19,7 +19,6 @@ import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
 import dev.lockstep.block.filter.ResizableFilter;
 import dev.lockstep.block.graph.Gate;
-import dev.lockstep.colo.PairTls;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteDevice;
@@ -28,6 +27,7 @@ import dev.lockstep.qmp.Event;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpClient;
 import dev.lockstep.qmp.QmpServer;
+import dev.lockstep.repagent.TestTls;
 import dev.lockstep.repagent.hub.Hub;
 import dev.lockstep.repagent.hub.HubOptions;
 import java.io.IOException;
@@ -80,7 +80,7 @@ class AgentAndHubTest {
                 socket("hub"),
                 socket("past"),
                 socket("monitor"),
-                PairTls.NONE)));
+                TestTls.NONE)));
     }
 
     @AfterEach

@@ -5,7 +5,6 @@ import static org.awaitility.Awaitility.await;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.graph.Gate;
-import dev.lockstep.colo.PairTls;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteDevice;
@@ -13,6 +12,7 @@ import dev.lockstep.nbd.client.RemoteOptions;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpClient;
 import dev.lockstep.qmp.QmpException;
+import dev.lockstep.repagent.TestTls;
 import dev.lockstep.repagent.hub.Hub;
 import dev.lockstep.repagent.hub.HubOptions;
 import java.io.IOException;
@@ -42,7 +42,7 @@ final class AgentFixture implements AutoCloseable {
                 agents,
                 exports,
                 monitor,
-                PairTls.NONE));
+                TestTls.NONE));
         agent = Agent.start(AgentOptions.of("vm1", agents, null, null, false), InstantSource.system());
         guest = agent.protect("V1", disk, directory.resolve("log"));
         await().atMost(TIMEOUT).until(() -> agent.progress().state() == AgentStatus.State.PROTECTED);

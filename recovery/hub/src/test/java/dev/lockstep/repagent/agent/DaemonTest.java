@@ -13,7 +13,6 @@ import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
-import dev.lockstep.colo.PairTls;
 import dev.lockstep.control.Daemon;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
@@ -23,6 +22,7 @@ import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpClient;
 import dev.lockstep.qmp.QmpException;
 import dev.lockstep.qmp.QmpServer;
+import dev.lockstep.repagent.TestTls;
 import dev.lockstep.repagent.hub.Hub;
 import dev.lockstep.repagent.hub.HubOptions;
 import java.io.IOException;
@@ -127,7 +127,7 @@ class DaemonTest {
                 socket("hub"),
                 socket("past"),
                 socket("hub.mon"),
-                PairTls.NONE);
+                TestTls.NONE);
         return Hub.start(options);
     }
 

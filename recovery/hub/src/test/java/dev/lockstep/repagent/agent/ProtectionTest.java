@@ -20,7 +20,6 @@ import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.MemoryDevice;
-import dev.lockstep.colo.PairTls;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteDevice;
@@ -29,6 +28,7 @@ import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpClient;
 import dev.lockstep.qmp.QmpException;
 import dev.lockstep.repagent.Protocol;
+import dev.lockstep.repagent.TestTls;
 import dev.lockstep.repagent.hub.Hub;
 import dev.lockstep.repagent.hub.HubOptions;
 import java.io.IOException;
@@ -119,7 +119,7 @@ class ProtectionTest {
                 socket("hub"),
                 socket("past"),
                 socket("monitor"),
-                PairTls.NONE));
+                TestTls.NONE));
     }
 
     @AfterEach

@@ -12,7 +12,6 @@ import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.journal.StartPoint;
 import dev.lockstep.block.posix.Libc;
-import dev.lockstep.colo.PairTls;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Dialer;
 import dev.lockstep.nbd.NbdUri;
@@ -23,6 +22,7 @@ import dev.lockstep.nbd.tls.TlsChannel;
 import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.MessageChannel;
 import dev.lockstep.repagent.Protocol;
+import dev.lockstep.repagent.TestTls;
 import dev.lockstep.repagent.hub.failover.FinalSync;
 import java.io.IOException;
 import java.nio.ByteBuffer;
@@ -60,10 +60,10 @@ class HubTest {
 
     @BeforeEach
     void start() throws IOException {
-        start(agents(), PairTls.NONE);
+        start(agents(), TestTls.NONE);
     }
 
-    private void start(Address listen, PairTls tls) throws IOException {
+    private void start(Address listen, TestTls tls) throws IOException {
         hub = Hub.start(new HubOptions(
                 directory.resolve("replicas"),
                 Duration.ofDays(1),
@@ -371,7 +371,7 @@ class HubTest {
     void an_agent_without_the_key_is_rejected() throws Exception {
         hub.close();
         Path keys = Files.writeString(directory.resolve("keys"), "qemu:00112233445566778899aabbccddeeff");
-        PairTls tls = PairTls.preSharedKeys(keys, "qemu");
+        TestTls tls = TestTls.preSharedKeys(keys, "qemu");
         start(Address.loopback(), tls);
         ClientTls client = Objects.requireNonNull(tls.client(hub.agentAddress()));
         try (SocketChannel socket = Dialer.DEFAULT.connect(hub.agentAddress(), TIMEOUT)) {

@@ -7,12 +7,12 @@ import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.drive.SimulatedDrive.Fault;
-import dev.lockstep.colo.PairTls;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.nbd.client.RemoteOptions;
 import dev.lockstep.qmp.Json;
+import dev.lockstep.repagent.TestTls;
 import dev.lockstep.repagent.hub.Hub;
 import dev.lockstep.repagent.hub.HubOptions;
 import java.io.IOException;
@@ -89,7 +89,7 @@ public final class HubSite implements AutoCloseable {
                 socket("agents"),
                 socket("exports"),
                 socket("monitor"),
-                PairTls.NONE,
+                TestTls.NONE,
                 maxLag);
         hub = SiteRuntime.on(clock, drive, () -> Hub.start(options));
     }

@@ -3,7 +3,7 @@ package dev.lockstep.repagent.site;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Simulation;
-import dev.lockstep.colo.runtime.HostRuntime;
+import dev.lockstep.runtime.HostRuntime;
 import java.io.Closeable;
 import java.io.File;
 import java.io.IOException;

@@ -1,9 +1,9 @@
 package dev.lockstep.cluster.guest.agent;
 
 import dev.lockstep.cluster.guest.libvirt.Libvirt;
-import dev.lockstep.colo.runtime.PacedTask;
-import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.nbd.Address;
+import dev.lockstep.runtime.PacedTask;
+import dev.lockstep.runtime.Time;
 import java.time.Duration;
 
 /// Distinguishes a host whose service is stopped from one that is off or disconnected: only the first refuses a

@@ -1,6 +1,6 @@
 package dev.lockstep.cluster.guest.domain;
 
-import dev.lockstep.colo.runtime.HostRuntime;
+import dev.lockstep.runtime.HostRuntime;
 import java.util.List;
 import java.util.UUID;
 import java.util.random.RandomGenerator;

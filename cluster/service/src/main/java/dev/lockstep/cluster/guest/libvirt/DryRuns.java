@@ -2,7 +2,7 @@ package dev.lockstep.cluster.guest.libvirt;
 
 import dev.lockstep.cluster.guest.domain.Definition;
 import dev.lockstep.cluster.guest.domain.Xml;
-import dev.lockstep.colo.runtime.Time;
+import dev.lockstep.runtime.Time;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.HashSet;

@@ -4,7 +4,6 @@ import static java.nio.charset.StandardCharsets.US_ASCII;
 
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.guest.libvirt.Libvirt.Expected;
-import dev.lockstep.colo.runtime.Task;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Dialer;
 import dev.lockstep.nbd.FailureLog;
@@ -14,6 +13,7 @@ import dev.lockstep.nbd.tls.ClientTls;
 import dev.lockstep.nbd.tls.ServerTls;
 import dev.lockstep.nbd.tls.TlsChannel;
 import dev.lockstep.nbd.tls.TlsFailure;
+import dev.lockstep.runtime.Task;
 import java.io.Closeable;
 import java.io.IOException;
 import java.net.StandardProtocolFamily;

@@ -2,8 +2,8 @@ package dev.lockstep.cluster.volume.planning;
 
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.pool.RepairRecord;
-import dev.lockstep.colo.runtime.Backoff;
-import dev.lockstep.colo.runtime.Deadline;
+import dev.lockstep.runtime.Backoff;
+import dev.lockstep.runtime.Deadline;
 import java.time.Duration;
 import java.util.HashMap;
 import java.util.Map;

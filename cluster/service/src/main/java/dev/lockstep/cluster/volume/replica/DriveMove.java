@@ -14,7 +14,7 @@ import dev.lockstep.cluster.host.LocalHost;
 import dev.lockstep.cluster.volume.DeletionRule;
 import dev.lockstep.cluster.volume.DeletionRule.Ground;
 import dev.lockstep.colo.machine.Lineage;
-import dev.lockstep.colo.runtime.Deadline;
+import dev.lockstep.runtime.Deadline;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.List;

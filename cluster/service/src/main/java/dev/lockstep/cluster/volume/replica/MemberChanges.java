@@ -16,7 +16,7 @@ import dev.lockstep.cluster.volume.DeletionRule.Objection;
 import dev.lockstep.cluster.volume.scrub.Scrubber;
 import dev.lockstep.colo.primary.VerifyRequest;
 import dev.lockstep.colo.primary.VerifyStep;
-import dev.lockstep.colo.runtime.Time;
+import dev.lockstep.runtime.Time;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.Optional;

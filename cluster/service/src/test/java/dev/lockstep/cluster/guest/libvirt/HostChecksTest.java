@@ -12,7 +12,7 @@ import dev.lockstep.cluster.simulation.Topology;
 import dev.lockstep.cluster.simulation.libvirt.Domains;
 import dev.lockstep.cluster.simulation.libvirt.FakeLibvirt;
 import dev.lockstep.cluster.simulation.libvirt.Hypervisors;
-import dev.lockstep.colo.runtime.Time;
+import dev.lockstep.runtime.Time;
 import java.io.IOException;
 import java.net.InetAddress;
 import java.net.ServerSocket;

@@ -14,7 +14,7 @@ import dev.lockstep.cluster.simulation.Simulator;
 import dev.lockstep.cluster.simulation.Topology;
 import dev.lockstep.cluster.training.EtcdStore;
 import dev.lockstep.colo.arbiter.EtcdClient;
-import dev.lockstep.colo.runtime.Time;
+import dev.lockstep.runtime.Time;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.List;

@@ -18,7 +18,7 @@ import dev.lockstep.cluster.schedule.ScheduleStatus;
 import dev.lockstep.cluster.schedule.Target;
 import dev.lockstep.cluster.simulation.SimulatedFileServer.Condition;
 import dev.lockstep.cluster.simulation.SimulatedHost;
-import dev.lockstep.colo.runtime.Time;
+import dev.lockstep.runtime.Time;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;

@@ -1,7 +1,7 @@
 package dev.lockstep.cluster.simulation.history;
 
 import dev.lockstep.block.BlockDevice;
-import dev.lockstep.colo.runtime.Time;
+import dev.lockstep.runtime.Time;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.util.ArrayList;

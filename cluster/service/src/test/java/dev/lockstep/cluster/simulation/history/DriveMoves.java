@@ -11,7 +11,7 @@ import dev.lockstep.cluster.simulation.SimulatedHost;
 import dev.lockstep.cluster.simulation.SimulatedPool;
 import dev.lockstep.cluster.simulation.SimulatedPool.Condition;
 import dev.lockstep.cluster.volume.VolumeCalls;
-import dev.lockstep.colo.runtime.Time;
+import dev.lockstep.runtime.Time;
 import java.io.IOException;
 import java.nio.file.Path;
 import java.time.Duration;

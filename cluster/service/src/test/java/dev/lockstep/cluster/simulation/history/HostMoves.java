@@ -10,7 +10,7 @@ import dev.lockstep.cluster.procedure.RotationProcedure;
 import dev.lockstep.cluster.procedure.ShutdownProcedure;
 import dev.lockstep.cluster.simulation.SimulatedHost;
 import dev.lockstep.cluster.simulation.Site;
-import dev.lockstep.colo.runtime.Time;
+import dev.lockstep.runtime.Time;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.List;

@@ -5,7 +5,7 @@ import dev.lockstep.cluster.claim.ClaimCalls;
 import dev.lockstep.cluster.claim.ClaimedDisk;
 import dev.lockstep.cluster.simulation.SimulatedHost;
 import dev.lockstep.cluster.volume.VolumeClaim;
-import dev.lockstep.colo.runtime.Task;
+import dev.lockstep.runtime.Task;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.ArrayList;

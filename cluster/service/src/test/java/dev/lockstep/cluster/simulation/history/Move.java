@@ -1,6 +1,6 @@
 package dev.lockstep.cluster.simulation.history;
 
-import dev.lockstep.colo.runtime.Task;
+import dev.lockstep.runtime.Task;
 import java.io.IOException;
 
 /// One thing that may happen in a history. An [IOException] means that it was rejected or has failed, which is allowed.

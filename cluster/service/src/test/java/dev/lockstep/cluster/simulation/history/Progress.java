@@ -15,7 +15,7 @@ import dev.lockstep.cluster.simulation.SimulatedPool;
 import dev.lockstep.cluster.simulation.node.NodeFabric;
 import dev.lockstep.cluster.snapshot.record.Snapshot;
 import dev.lockstep.cluster.snapshot.record.SnapshotIndex;
-import dev.lockstep.colo.runtime.Deadline;
+import dev.lockstep.runtime.Deadline;
 import java.io.IOException;
 import java.nio.file.Path;
 import java.time.Duration;

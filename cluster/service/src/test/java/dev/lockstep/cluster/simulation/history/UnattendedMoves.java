@@ -8,7 +8,7 @@ import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.cluster.host.DriveCalls;
 import dev.lockstep.cluster.simulation.SimulatedHost;
 import dev.lockstep.cluster.volume.VolumeCalls;
-import dev.lockstep.colo.runtime.Time;
+import dev.lockstep.runtime.Time;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.List;

@@ -5,8 +5,8 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
-import dev.lockstep.colo.runtime.Task;
-import dev.lockstep.colo.runtime.Time;
+import dev.lockstep.runtime.Task;
+import dev.lockstep.runtime.Time;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.time.Duration;

@@ -1,6 +1,6 @@
 package dev.lockstep.cluster.simulation.libvirt;
 
-import dev.lockstep.colo.runtime.Time;
+import dev.lockstep.runtime.Time;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;

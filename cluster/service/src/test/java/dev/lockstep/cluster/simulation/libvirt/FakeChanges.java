@@ -1,7 +1,7 @@
 package dev.lockstep.cluster.simulation.libvirt;
 
 import dev.lockstep.cluster.guest.libvirt.Libvirt;
-import dev.lockstep.colo.runtime.Time;
+import dev.lockstep.runtime.Time;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.function.BooleanSupplier;

@@ -15,7 +15,7 @@ import dev.lockstep.cluster.simulation.SimulatedProcess;
 import dev.lockstep.cluster.simulation.Simulator;
 import dev.lockstep.cluster.simulation.Topology;
 import dev.lockstep.cluster.snapshot.Frozen;
-import dev.lockstep.colo.runtime.Time;
+import dev.lockstep.runtime.Time;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.file.Path;

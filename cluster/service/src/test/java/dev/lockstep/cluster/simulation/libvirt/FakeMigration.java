@@ -6,7 +6,7 @@ import dev.lockstep.cluster.guest.libvirt.Libvirt;
 import dev.lockstep.cluster.simulation.SimulatedProcess;
 import dev.lockstep.cluster.simulation.Simulator;
 import dev.lockstep.cluster.simulation.libvirt.DomainText.Drive;
-import dev.lockstep.colo.runtime.Time;
+import dev.lockstep.runtime.Time;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.LinkedHashMap;

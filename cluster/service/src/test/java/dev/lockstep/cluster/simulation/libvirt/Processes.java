@@ -1,9 +1,9 @@
 package dev.lockstep.cluster.simulation.libvirt;
 
 import dev.lockstep.cluster.simulation.SimulatedProcess;
-import dev.lockstep.colo.runtime.Notifier;
-import dev.lockstep.colo.runtime.Task;
-import dev.lockstep.colo.runtime.Time;
+import dev.lockstep.runtime.Notifier;
+import dev.lockstep.runtime.Task;
+import dev.lockstep.runtime.Time;
 import java.io.IOException;
 import java.util.ArrayList;
 import java.util.List;

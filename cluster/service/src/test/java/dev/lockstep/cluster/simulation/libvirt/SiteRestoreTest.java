@@ -28,7 +28,7 @@ import dev.lockstep.cluster.schedule.ScheduleStatus;
 import dev.lockstep.cluster.schedule.Target;
 import dev.lockstep.cluster.simulation.Site;
 import dev.lockstep.cluster.volume.VolumeCalls;
-import dev.lockstep.colo.runtime.Time;
+import dev.lockstep.runtime.Time;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.ArrayList;

@@ -12,7 +12,7 @@ import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.ReplicaState;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.State;
-import dev.lockstep.colo.runtime.Time;
+import dev.lockstep.runtime.Time;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.ArrayList;

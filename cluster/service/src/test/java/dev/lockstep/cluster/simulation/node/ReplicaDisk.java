@@ -11,7 +11,7 @@ import dev.lockstep.block.graph.Resizable;
 import dev.lockstep.block.journal.SpaceGuard;
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.node.Nodes;
-import dev.lockstep.colo.runtime.Time;
+import dev.lockstep.runtime.Time;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.util.ArrayList;

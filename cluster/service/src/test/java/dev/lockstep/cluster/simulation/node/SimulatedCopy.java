@@ -2,7 +2,7 @@ package dev.lockstep.cluster.simulation.node;
 
 import dev.lockstep.colo.disk.ReplicaCopy;
 import dev.lockstep.colo.node.Nodes;
-import dev.lockstep.colo.runtime.Time;
+import dev.lockstep.runtime.Time;
 import java.io.IOException;
 import java.time.Duration;
 

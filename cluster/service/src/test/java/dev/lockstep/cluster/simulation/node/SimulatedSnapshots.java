@@ -14,7 +14,7 @@ import dev.lockstep.colo.machine.Event.FailureSource;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.SnapshotPhase;
 import dev.lockstep.colo.node.ReplicaSnapshots;
-import dev.lockstep.colo.runtime.Time;
+import dev.lockstep.runtime.Time;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.time.Duration;

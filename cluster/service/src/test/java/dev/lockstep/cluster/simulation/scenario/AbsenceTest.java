@@ -9,7 +9,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.cluster.ClusterStatus.Absence;
 import dev.lockstep.cluster.simulation.etcd.SimulatedEtcd;
-import dev.lockstep.colo.runtime.Time;
+import dev.lockstep.runtime.Time;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.Objects;

@@ -9,7 +9,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.volume.VolumeCalls;
-import dev.lockstep.colo.runtime.Time;
+import dev.lockstep.runtime.Time;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.List;

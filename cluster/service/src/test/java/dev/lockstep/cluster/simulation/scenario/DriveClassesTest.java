@@ -36,7 +36,7 @@ import dev.lockstep.cluster.simulation.SimulatedHost;
 import dev.lockstep.cluster.snapshot.SnapshotCalls;
 import dev.lockstep.cluster.volume.VolumeCalls;
 import dev.lockstep.cluster.volume.VolumeCalls.Demand;
-import dev.lockstep.colo.runtime.Time;
+import dev.lockstep.runtime.Time;
 import java.io.IOException;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;

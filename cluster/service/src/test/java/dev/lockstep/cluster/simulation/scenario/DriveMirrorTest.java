@@ -28,7 +28,7 @@ import dev.lockstep.cluster.simulation.SimulatedHost;
 import dev.lockstep.cluster.simulation.SimulatedPool;
 import dev.lockstep.cluster.simulation.SimulatedPool.Condition;
 import dev.lockstep.cluster.simulation.Site;
-import dev.lockstep.colo.runtime.Time;
+import dev.lockstep.runtime.Time;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;

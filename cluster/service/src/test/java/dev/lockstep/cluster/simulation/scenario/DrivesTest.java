@@ -30,7 +30,7 @@ import dev.lockstep.cluster.simulation.SimulatedPool.Condition;
 import dev.lockstep.cluster.simulation.Site;
 import dev.lockstep.cluster.snapshot.SnapshotCalls;
 import dev.lockstep.cluster.volume.VolumeCalls;
-import dev.lockstep.colo.runtime.Time;
+import dev.lockstep.runtime.Time;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;

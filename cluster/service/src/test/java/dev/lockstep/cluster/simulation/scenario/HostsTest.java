@@ -12,7 +12,7 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.simulation.etcd.SimulatedEtcd;
-import dev.lockstep.colo.runtime.Time;
+import dev.lockstep.runtime.Time;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.List;

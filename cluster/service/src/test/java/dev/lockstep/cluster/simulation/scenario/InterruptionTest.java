@@ -13,7 +13,7 @@ import dev.lockstep.cluster.simulation.Site;
 import dev.lockstep.cluster.simulation.libvirt.Domains;
 import dev.lockstep.cluster.snapshot.SnapshotCalls;
 import dev.lockstep.cluster.volume.VolumeCalls;
-import dev.lockstep.colo.runtime.Time;
+import dev.lockstep.runtime.Time;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.List;

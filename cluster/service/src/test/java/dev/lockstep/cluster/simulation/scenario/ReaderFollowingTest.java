@@ -8,8 +8,8 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.cluster.simulation.Site;
-import dev.lockstep.colo.runtime.Deadline;
-import dev.lockstep.colo.runtime.Time;
+import dev.lockstep.runtime.Deadline;
+import dev.lockstep.runtime.Time;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.List;

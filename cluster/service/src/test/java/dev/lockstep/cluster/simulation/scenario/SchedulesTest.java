@@ -26,7 +26,7 @@ import dev.lockstep.cluster.simulation.scenario.BackupsTest.Backups;
 import dev.lockstep.cluster.snapshot.SnapshotCalls;
 import dev.lockstep.cluster.snapshot.record.Snapshot;
 import dev.lockstep.cluster.snapshot.record.SnapshotStatus;
-import dev.lockstep.colo.runtime.Time;
+import dev.lockstep.runtime.Time;
 import java.io.IOException;
 import java.time.Duration;
 import java.time.Instant;

@@ -10,7 +10,7 @@ import dev.lockstep.cluster.simulation.SimulatedHost;
 import dev.lockstep.cluster.simulation.SimulatedPool;
 import dev.lockstep.cluster.snapshot.SnapshotCalls;
 import dev.lockstep.cluster.snapshot.record.SnapshotStatus;
-import dev.lockstep.colo.runtime.Time;
+import dev.lockstep.runtime.Time;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.List;

@@ -17,7 +17,7 @@ import dev.lockstep.cluster.simulation.SimulatedPool;
 import dev.lockstep.cluster.snapshot.SnapshotCalls;
 import dev.lockstep.cluster.volume.VolumeCalls;
 import dev.lockstep.cluster.volume.VolumeCalls.Demand;
-import dev.lockstep.colo.runtime.Time;
+import dev.lockstep.runtime.Time;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.ArrayList;

@@ -4,8 +4,6 @@ import static dev.lockstep.block.Units.SECTOR_BYTES;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Budgets;
-import dev.lockstep.colo.runtime.Deadline;
-import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.MessageChannel;
 import dev.lockstep.repagent.Protocol;
@@ -14,6 +12,8 @@ import dev.lockstep.repagent.hub.storage.PointCatalog;
 import dev.lockstep.repagent.hub.storage.PointDelay;
 import dev.lockstep.repagent.hub.storage.Replica;
 import dev.lockstep.repagent.hub.storage.VolumeChange;
+import dev.lockstep.runtime.Deadline;
+import dev.lockstep.runtime.Time;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.ArrayList;

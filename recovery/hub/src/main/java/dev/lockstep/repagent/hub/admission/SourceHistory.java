@@ -1,11 +1,11 @@
 package dev.lockstep.repagent.hub.admission;
 
 import dev.lockstep.block.journal.LocalDirectory;
-import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.repagent.FileState;
 import dev.lockstep.repagent.Message.HistoryRes;
 import dev.lockstep.repagent.Position;
+import dev.lockstep.runtime.Time;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.NoSuchFileException;

@@ -1,8 +1,8 @@
 package dev.lockstep.repagent.hub.admission;
 
-import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.repagent.Message.Hello;
 import dev.lockstep.repagent.Protocol;
+import dev.lockstep.runtime.Time;
 import java.io.IOException;
 import java.util.Map;
 import java.util.concurrent.ConcurrentSkipListMap;

@@ -1,12 +1,12 @@
 package dev.lockstep.repagent.hub.failover;
 
-import dev.lockstep.colo.runtime.Deadline;
-import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.Protocol;
 import dev.lockstep.repagent.hub.admission.AgentLink;
 import dev.lockstep.repagent.hub.admission.ReplicationProgress;
 import dev.lockstep.repagent.hub.storage.Journal;
+import dev.lockstep.runtime.Deadline;
+import dev.lockstep.runtime.Time;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.Objects;

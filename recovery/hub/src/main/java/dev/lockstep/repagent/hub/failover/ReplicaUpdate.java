@@ -1,9 +1,9 @@
 package dev.lockstep.repagent.hub.failover;
 
-import dev.lockstep.colo.runtime.Task;
-import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.repagent.hub.storage.Replica;
 import dev.lockstep.repagent.hub.storage.VolumeChange;
+import dev.lockstep.runtime.Task;
+import dev.lockstep.runtime.Time;
 import java.io.IOException;
 import java.util.ArrayList;
 import java.util.List;

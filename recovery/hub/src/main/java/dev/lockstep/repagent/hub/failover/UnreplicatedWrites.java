@@ -4,12 +4,12 @@ import static dev.lockstep.repagent.Protocol.CLUSTER_BYTES;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.bitmap.ClusterBitmap;
-import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.hub.storage.MachineDisks;
 import dev.lockstep.repagent.hub.storage.MachineRecord.Volume;
 import dev.lockstep.repagent.hub.storage.PointCatalog;
 import dev.lockstep.repagent.hub.storage.VolumeChange;
+import dev.lockstep.runtime.Time;
 import java.io.IOException;
 import java.util.ArrayList;
 import java.util.Collections;

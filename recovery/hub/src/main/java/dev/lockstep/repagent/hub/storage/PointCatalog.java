@@ -2,9 +2,9 @@ package dev.lockstep.repagent.hub.storage;
 
 import dev.lockstep.block.journal.Segment;
 import dev.lockstep.block.journal.StartPoint;
-import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.hub.storage.MachineRecord.Volume;
+import dev.lockstep.runtime.Time;
 import java.io.IOException;
 import java.time.Duration;
 import java.time.Instant;

@@ -20,7 +20,7 @@ import dev.lockstep.block.file.PageCache;
 import dev.lockstep.block.format.HostFile;
 import dev.lockstep.block.journal.Damage;
 import dev.lockstep.block.journal.SavedRun;
-import dev.lockstep.colo.runtime.Time;
+import dev.lockstep.runtime.Time;
 import java.nio.ByteBuffer;
 import java.nio.charset.StandardCharsets;
 import java.util.BitSet;

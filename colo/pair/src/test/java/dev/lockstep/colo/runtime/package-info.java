@@ -1,4 +1,0 @@
-@NullMarked
-package dev.lockstep.colo.runtime;
-
-import org.jspecify.annotations.NullMarked;
