@@ -37,8 +37,7 @@
     <bouncycastle.version>1.87</bouncycastle.version>
     <picocli.version>4.7.7</picocli.version>
     <prometheus.version>1.10.0</prometheus.version>
-    <!-- The released API has types of Jackson 2, whose packages Jackson 3 renames. -->
-    <jackson.version>2.23.1</jackson.version>
+    <jackson.version>3.3.1</jackson.version>
     <zstd.version>1.6.0-3</zstd.version>
     <httpcore.version>5.5.1</httpcore.version>
     <aws-client.version>0.1.24</aws-client.version>
@@ -199,7 +198,7 @@
         <version>${picocli.version}</version>
       </dependency>
       <dependency>
-        <groupId>com.fasterxml.jackson.core</groupId>
+        <groupId>tools.jackson.core</groupId>
         <artifactId>jackson-databind</artifactId>
         <version>${jackson.version}</version>
       </dependency>

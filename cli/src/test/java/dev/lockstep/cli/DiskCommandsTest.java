@@ -5,7 +5,6 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.graph.Access;
 import dev.lockstep.block.graph.Gate;
@@ -38,6 +37,7 @@ import org.junit.jupiter.api.parallel.Isolated;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
+import tools.jackson.databind.JsonNode;
 
 /// `lockstep disk` on a daemon in this JVM.
 @Slow
@@ -610,11 +610,11 @@ class DiskCommandsTest {
         assertEquals(
                 "a",
                 monitor.execute("query-block-exports", Json.object())
-                        .findValuesAsText("node-name")
+                        .findValuesAsString("node-name")
                         .get(1));
         for (JsonNode node : monitor.execute("query-named-block-nodes", Json.object())) {
             assertTrue(
-                    !node.path("drv").asText().equals("qcow2")
+                    !node.path("drv").asString().equals("qcow2")
                             || node.at("/cache/no-flush").asBoolean(),
                     node.toString());
         }

@@ -3,7 +3,6 @@ package dev.lockstep.cli;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.Slow;
 import dev.lockstep.control.Daemon;
@@ -24,6 +23,7 @@ import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.api.parallel.Isolated;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
+import tools.jackson.databind.JsonNode;
 
 /// Copies whose target is their source, or is equal to it. `@` in a command stands for the test's directory, and
 /// `=NAME`

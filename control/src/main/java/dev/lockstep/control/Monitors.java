@@ -1,7 +1,5 @@
 package dev.lockstep.control;
 
-import com.fasterxml.jackson.databind.node.ArrayNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.open.OptionReader;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.control.command.Command;
@@ -22,6 +20,8 @@ import java.util.Locale;
 import java.util.Map;
 import java.util.concurrent.locks.LockSupport;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.node.ArrayNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// Implements `--chardev` and `--monitor`. Not thread-safe.
 public final class Monitors {

@@ -2,7 +2,6 @@ package dev.lockstep.control;
 
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.quorum.ChildStatus;
@@ -18,6 +17,7 @@ import java.util.Locale;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
+import tools.jackson.databind.node.ObjectNode;
 
 /// Emits the QMP events of quorums, each at most once per second and node.
 public final class QuorumEvents {

@@ -1,9 +1,9 @@
 package dev.lockstep.control;
 
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.control.command.ArgumentConverter;
 import dev.lockstep.qmp.ArgumentType.Structure;
+import tools.jackson.databind.node.ObjectNode;
 
 /// Converts command-line options such as `size=1G writable=on addr.type=unix` to QMP arguments. The
 /// command's schema determines which strings become numbers or booleans.

@@ -1,11 +1,11 @@
 package dev.lockstep.image;
 
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.Urls;
 import dev.lockstep.block.qcow2.layout.SnapshotEntry;
 import java.util.List;
 import java.util.function.UnaryOperator;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.node.ObjectNode;
 
 /// The metadata of an image, as `img info` and QMP report it.
 public sealed interface FormatFacts permits LuksFacts, OverlayFacts, QcowFacts, QedFacts, TableFacts {

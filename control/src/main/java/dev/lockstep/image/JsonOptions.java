@@ -1,12 +1,5 @@
 package dev.lockstep.image;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ArrayNode;
-import com.fasterxml.jackson.databind.node.BooleanNode;
-import com.fasterxml.jackson.databind.node.LongNode;
-import com.fasterxml.jackson.databind.node.NullNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
-import com.fasterxml.jackson.databind.node.TextNode;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.qmp.Json;
@@ -14,6 +7,13 @@ import java.io.IOException;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ArrayNode;
+import tools.jackson.databind.node.BooleanNode;
+import tools.jackson.databind.node.LongNode;
+import tools.jackson.databind.node.NullNode;
+import tools.jackson.databind.node.ObjectNode;
+import tools.jackson.databind.node.StringNode;
 
 /// Converts between JSON objects and options trees. JSON keys may be dotted as well as nested.
 public final class JsonOptions {
@@ -64,7 +64,7 @@ public final class JsonOptions {
                 values.forEach(value -> array.add(json(value)));
                 yield array;
             }
-            case Option.Text(String text) -> TextNode.valueOf(text);
+            case Option.Text(String text) -> StringNode.valueOf(text);
             case Option.Whole(long number) -> LongNode.valueOf(number);
             case Option.Bool bool -> BooleanNode.valueOf(bool.value());
             case Option.Nothing _ -> NullNode.getInstance();
@@ -85,8 +85,8 @@ public final class JsonOptions {
             case NUMBER ->
                 json.canConvertToLong() && json.isIntegralNumber()
                         ? new Option.Whole(json.longValue())
-                        : new Option.Text(json.asText());
-            default -> new Option.Text(json.asText());
+                        : new Option.Text(json.asString());
+            default -> new Option.Text(json.asString());
         };
     }
 }

@@ -1,7 +1,5 @@
 package dev.lockstep.image;
 
-import com.fasterxml.jackson.databind.node.ArrayNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.crypto.CipherSpec;
 import dev.lockstep.block.graph.Gate;
@@ -9,6 +7,8 @@ import dev.lockstep.block.luks.LuksHeader;
 import dev.lockstep.block.luks.LuksVolume;
 import dev.lockstep.qmp.Json;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.node.ArrayNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// The metadata of a LUKS volume.
 ///

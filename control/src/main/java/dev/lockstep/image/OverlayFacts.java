@@ -1,10 +1,10 @@
 package dev.lockstep.image;
 
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.Urls;
 import dev.lockstep.block.overlay.MapHeader;
 import dev.lockstep.qmp.Json;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.node.ObjectNode;
 
 /// The metadata in an overlay's map.
 public record OverlayFacts(MapHeader header) implements FormatFacts {

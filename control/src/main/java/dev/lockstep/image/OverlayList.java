@@ -1,8 +1,5 @@
 package dev.lockstep.image;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ArrayNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.AtomicFile;
 import dev.lockstep.block.Digests;
 import dev.lockstep.block.DirectorySync;
@@ -28,6 +25,9 @@ import java.util.concurrent.locks.LockSupport;
 import java.util.function.Consumer;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ArrayNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// The stored list of one base's overlays. `docs/design/trust.md` describes the files. Every method may block, and
 /// several processes may use a list at once.
@@ -142,11 +142,11 @@ record OverlayList(String base, @Nullable Path beside, List<String> keys) {
                 .path("overlays")
                 .valueStream()
                 .map(it -> new Entry(
-                        it.path("place").asText(),
-                        it.path("identity").asText(),
-                        it.path("token").asText(),
-                        it.path("base").asText(),
-                        Protects.of(it.path("protects").asText())))
+                        it.path("place").asString(),
+                        it.path("identity").asString(),
+                        it.path("token").asString(),
+                        it.path("base").asString(),
+                        Protects.of(it.path("protects").asString())))
                 .filter(it -> !(it.place() + it.base()).contains("\0"))
                 .toList();
     }
@@ -261,7 +261,7 @@ record OverlayList(String base, @Nullable Path beside, List<String> keys) {
                         parse(list.toPath()).path("overlays").valueStream().toList();
                 if (!entries.isEmpty()
                         && entries.stream()
-                                .allMatch(it -> isGone(it.path("place").asText()))) {
+                                .allMatch(it -> isGone(it.path("place").asString()))) {
                     Files.deleteIfExists(list.toPath());
                 }
             } catch (IOException _) {

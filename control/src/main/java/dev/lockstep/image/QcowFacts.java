@@ -1,7 +1,5 @@
 package dev.lockstep.image;
 
-import com.fasterxml.jackson.databind.node.ArrayNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Urls;
 import dev.lockstep.block.graph.Gate;
@@ -20,6 +18,8 @@ import dev.lockstep.qmp.Json;
 import java.nio.ByteBuffer;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.node.ArrayNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// The metadata of a qcow2 image, with the names of QEMU's schema.
 ///

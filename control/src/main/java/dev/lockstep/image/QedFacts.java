@@ -1,11 +1,11 @@
 package dev.lockstep.image;
 
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.qed.Header;
 import dev.lockstep.block.qed.QedDevice;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.node.ObjectNode;
 
 /// The metadata of a QED image.
 public record QedFacts(Header header) implements FormatFacts {

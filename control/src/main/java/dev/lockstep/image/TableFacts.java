@@ -1,9 +1,9 @@
 package dev.lockstep.image;
 
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.format.DiskFormat.Facts;
 import dev.lockstep.qmp.Json;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.node.ObjectNode;
 
 /// The metadata of an image of a [dev.lockstep.block.format.DiskFormat].
 ///

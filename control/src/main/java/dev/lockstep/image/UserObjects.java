@@ -1,6 +1,5 @@
 package dev.lockstep.image;
 
-import com.fasterxml.jackson.core.JsonProcessingException;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.filter.throttle.Limits;
 import dev.lockstep.block.filter.throttle.ThrottleGroup;
@@ -26,6 +25,7 @@ import java.util.TreeMap;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ConcurrentSkipListMap;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.core.JacksonException;
 
 /// The objects defined by `--object TYPE,id=ID,...` or `object-add`, by ID. [ObjectType] lists the
 /// types.
@@ -362,7 +362,7 @@ public final class UserObjects {
             options.finish();
             return read;
         } catch (IllegalArgumentException | IOException e) {
-            String line = e.getCause() instanceof JsonProcessingException json && json.getLocation() != null
+            String line = e.getCause() instanceof JacksonException json && json.getLocation() != null
                     ? ", line " + json.getLocation().getLineNr()
                     : "";
             String reason = String.valueOf(e.getMessage()).replaceFirst(" \\((?:start marker|for \\w+ starting).*", "");

@@ -1,8 +1,8 @@
 package dev.lockstep.metrics;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import io.prometheus.metrics.model.snapshots.Labels;
 import java.util.List;
+import tools.jackson.databind.JsonNode;
 
 /// Converts the status of a cluster to metrics. Every host exports the whole cluster, as it sees it.
 final class ClusterMetrics {
@@ -12,14 +12,14 @@ final class ClusterMetrics {
     private ClusterMetrics() {}
 
     static void addTo(Families families, JsonNode status) {
-        Labels cluster = Labels.of("cluster_id", status.path("id").asText());
+        Labels cluster = Labels.of("cluster_id", status.path("id").asString());
         families.gauge("lockstep_cluster_available", cluster, status.hasNonNull("fault") ? 0 : 1);
         families.gauge(
                 "lockstep_cluster_attention", cluster, status.path("attention").size());
         for (String severity : List.of("critical", "warning", "notice")) {
             long count = status.path("problems")
                     .valueStream()
-                    .filter(it -> it.path("severity").asText().equals(severity))
+                    .filter(it -> it.path("severity").asString().equals(severity))
                     .count();
             families.gauge("lockstep_cluster_problems", cluster.add("severity", severity), (double) count);
         }
@@ -30,26 +30,26 @@ final class ClusterMetrics {
             for (JsonNode volume : guest.path("volumes")) {
                 families.gauge(
                         "lockstep_cluster_guest_volume",
-                        cluster.add("guest", guest.path("name").asText()).add("volume", volume.asText()),
+                        cluster.add("guest", guest.path("name").asString()).add("volume", volume.asString()),
                         1);
             }
         }
         for (String kind : List.of("host", "volume", "guest")) {
             for (JsonNode item : status.path(kind + "s")) {
-                Labels labels = cluster.add(kind, item.path("name").asText());
+                Labels labels = cluster.add(kind, item.path("name").asString());
                 families.gauges("lockstep_cluster_" + kind, labels, item);
                 for (JsonNode drive : item.path("drives")) {
                     families.gauges(
                             "lockstep_cluster_drive",
-                            labels.add("drive", drive.path("path").asText())
-                                    .add("drive_id", drive.path("id").asText())
-                                    .add("class", drive.path("driveClass").asText()),
+                            labels.add("drive", drive.path("path").asString())
+                                    .add("drive_id", drive.path("id").asString())
+                                    .add("class", drive.path("driveClass").asString()),
                             drive);
                 }
                 for (JsonNode replica : item.path("members")) {
                     families.gauges(
                             "lockstep_cluster_replica",
-                            labels.add("host", replica.path("host").asText()),
+                            labels.add("host", replica.path("host").asString()),
                             replica);
                 }
             }
@@ -58,9 +58,9 @@ final class ClusterMetrics {
             for (JsonNode runs : schedule.path("runs")) {
                 families.gauges(
                         "lockstep_cluster_schedule",
-                        cluster.add("kind", schedule.at("/schedule/kind").asText())
-                                .add("type", runs.at("/subject/type").asText())
-                                .add("name", runs.at("/subject/name").asText()),
+                        cluster.add("kind", schedule.at("/schedule/kind").asString())
+                                .add("type", runs.at("/subject/type").asString())
+                                .add("name", runs.at("/subject/name").asString()),
                         runs);
             }
         }
@@ -85,8 +85,8 @@ final class ClusterMetrics {
                 .filter(volume -> volume.path("members")
                         .valueStream()
                         .anyMatch(replica -> replica.path("host").equals(status.path("host"))
-                                && replica.path("state").asText().equals("failed")))
-                .map(volume -> volume.path("name").asText() + ": the replica on this host has failed")
+                                && replica.path("state").asString().equals("failed")))
+                .map(volume -> volume.path("name").asString() + ": the replica on this host has failed")
                 .toList();
     }
 }

@@ -2,7 +2,6 @@ package dev.lockstep.metrics;
 
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
-import com.fasterxml.jackson.databind.node.ArrayNode;
 import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.graph.Gate;
@@ -24,6 +23,7 @@ import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.LockSupport;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.node.ArrayNode;
 
 /// Checks whether the disks of a server work, for `query-disk-health`. Thread-safe.
 ///

@@ -1,6 +1,5 @@
 package dev.lockstep.metrics;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import io.prometheus.metrics.model.snapshots.ClassicHistogramBuckets;
 import io.prometheus.metrics.model.snapshots.CounterSnapshot;
 import io.prometheus.metrics.model.snapshots.CounterSnapshot.CounterDataPointSnapshot;
@@ -21,6 +20,7 @@ import java.util.Objects;
 import java.util.Properties;
 import java.util.Set;
 import java.util.TreeMap;
+import tools.jackson.databind.JsonNode;
 
 /// Collects the samples of one scrape into metric families. Not thread-safe.
 ///
@@ -83,8 +83,8 @@ final class Families {
                 gauge(seconds, labels, value.doubleValue() / MILLIS_PER_SECOND);
             } else if (value.isNumber()) {
                 gauge(name, labels, value.doubleValue());
-            } else if (STATES.contains(key) && value.isTextual()) {
-                gauge(name, labels.add(key, value.asText()), 1);
+            } else if (STATES.contains(key) && value.isString()) {
+                gauge(name, labels.add(key, value.asString()), 1);
             }
         });
     }

@@ -1,7 +1,5 @@
 package dev.lockstep.metrics;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.qmp.ErrorClass;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpException;
@@ -11,6 +9,8 @@ import io.prometheus.metrics.model.snapshots.MetricSnapshots;
 import java.io.IOException;
 import java.util.List;
 import java.util.Map;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// Converts the state of a server to metrics.
 record MonitorMetrics(ServerState server) {
@@ -44,18 +44,18 @@ record MonitorMetrics(ServerState server) {
         Families families = new Families();
         for (JsonNode export : server.exports()) {
             if (!export.path("stats").has("rd_latency_histogram")) {
-                enableHistograms(export.path("device").asText());
+                enableHistograms(export.path("device").asString());
             }
             export(families, export);
         }
         for (JsonNode job : server.list("query-jobs")) {
             Labels labels =
-                    labels("job_id", job, "id").add("type", job.path("type").asText());
+                    labels("job_id", job, "id").add("type", job.path("type").asString());
             families.gauges("lockstep_job", labels, job);
         }
         for (JsonNode child : server.list("query-quorum")) {
             Labels labels = labels("node", child, "node-name")
-                    .add("file", child.path("filename").asText());
+                    .add("file", child.path("filename").asString());
             families.counter(
                     "lockstep_quorum_faults",
                     "Requests that a child of a quorum failed, or in which it was outvoted.",
@@ -76,7 +76,7 @@ record MonitorMetrics(ServerState server) {
                     child.path("repaired-bytes").asDouble());
             families.gauge(
                     "lockstep_quorum_state",
-                    labels.add("state", child.path("state").asText()),
+                    labels.add("state", child.path("state").asString()),
                     1);
         }
         for (JsonNode pair : server.list("colo-status")) {
@@ -85,7 +85,7 @@ record MonitorMetrics(ServerState server) {
             for (JsonNode member : pair.path("members")) {
                 families.gauges(
                         "lockstep_pair_member",
-                        labels.add("member", member.path("name").asText()),
+                        labels.add("member", member.path("name").asString()),
                         member);
             }
         }
@@ -109,7 +109,7 @@ record MonitorMetrics(ServerState server) {
     }
 
     private static Labels labels(String label, JsonNode answer, String member) {
-        return Labels.of(label, answer.path(member).asText());
+        return Labels.of(label, answer.path(member).asString());
     }
 
     /// Starts the latency histograms of an export, unless it has been removed meanwhile.
@@ -128,7 +128,7 @@ record MonitorMetrics(ServerState server) {
     private static void export(Families families, JsonNode export) {
         JsonNode stats = export.path("stats");
         Labels device = labels("export", export, "device")
-                .add("node", export.path("node-name").asText());
+                .add("node", export.path("node-name").asString());
         OPERATIONS.forEach((prefix, operation) -> {
             Labels labels = device.add("operation", operation);
             families.counter(

@@ -1,8 +1,8 @@
 package dev.lockstep.metrics;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import java.io.IOException;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// A monitor, in this process or another, that can be queried.
 @FunctionalInterface

@@ -1,7 +1,5 @@
 package dev.lockstep.metrics;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.qmp.ErrorClass;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpException;
@@ -12,6 +10,8 @@ import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// Reads the state of any kind of server through its monitor. Thread-safe.
 record ServerState(Queries monitor) {
@@ -39,14 +39,14 @@ record ServerState(Queries monitor) {
     /// Returns whether the monitor has a command.
     boolean has(String command) throws IOException, InterruptedException {
         return list("query-commands").stream()
-                .anyMatch(each -> each.path("name").asText().equals(command));
+                .anyMatch(each -> each.path("name").asString().equals(command));
     }
 
     /// Returns `query-blockstats` with one entry per ID. Where a device and an export share an ID,
     /// the export is kept: it is listed last, and only exports count requests.
     Collection<JsonNode> exports() throws IOException, InterruptedException {
         Map<String, JsonNode> byId = new LinkedHashMap<>();
-        list("query-blockstats").forEach(entry -> byId.put(entry.path("device").asText(), entry));
+        list("query-blockstats").forEach(entry -> byId.put(entry.path("device").asString(), entry));
         return byId.values();
     }
 
@@ -65,19 +65,19 @@ record ServerState(Queries monitor) {
             if (!status.path("running").asBoolean(true)) {
                 failures.add("the disk has failed");
                 pairs.stream()
-                        .filter(pair -> pair.path("error").isTextual())
+                        .filter(pair -> pair.path("error").isString())
                         .forEach(pair -> failures.add(message(pair, "name")));
             }
         }
         for (JsonNode pair : pairs) {
-            String name = pair.path("name").asText();
-            if (failures.isEmpty() && pair.path("disk").asText().equals("failed")) {
+            String name = pair.path("name").asString();
+            if (failures.isEmpty() && pair.path("disk").asString().equals("failed")) {
                 failures.add(name + ": the disk has failed");
             }
             if (!pair.path("canServe").asBoolean(true)) {
                 JsonNode cause = pair.path("clients").path("waitingFor");
-                failures.add(
-                        name + ": cannot serve clients" + (cause.isTextual() ? " (%s)".formatted(cause.asText()) : ""));
+                failures.add(name + ": cannot serve clients"
+                        + (cause.isString() ? " (%s)".formatted(cause.asString()) : ""));
             }
         }
         // A node of a pair reports its own disk state. Its export may reject or hold requests by design.
@@ -90,7 +90,7 @@ record ServerState(Queries monitor) {
         }
         clusters.forEach(cluster -> failures.addAll(ClusterMetrics.failures(cluster)));
         for (JsonNode machine : list("hub-status")) {
-            if (HUB_STORAGE_FAILURES.contains(machine.path("state").asText())) {
+            if (HUB_STORAGE_FAILURES.contains(machine.path("state").asString())) {
                 failures.add(message(machine, "name"));
             }
         }
@@ -102,8 +102,8 @@ record ServerState(Queries monitor) {
     List<String> reasonsNotPrimary() throws IOException, InterruptedException {
         List<String> reasons = failures();
         for (JsonNode pair : list("colo-status")) {
-            String name = pair.path("name").asText();
-            if (!pair.path("role").asText().equals("primary")) {
+            String name = pair.path("name").asString();
+            if (!pair.path("role").asString().equals("primary")) {
                 reasons.add(name + ": this node is not the primary");
             } else if (pair.path("holdsWrites").asBoolean()) {
                 reasons.add(name + ": writes are suspended");
@@ -113,6 +113,6 @@ record ServerState(Queries monitor) {
     }
 
     private static String message(JsonNode object, String nameKey) {
-        return object.path(nameKey).asText() + ": " + object.path("error").asText("failed");
+        return object.path(nameKey).asString() + ": " + object.path("error").asString("failed");
     }
 }

@@ -1,8 +1,5 @@
 package dev.lockstep.metrics;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ArrayNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.io.InputStream;
@@ -19,6 +16,9 @@ import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ArrayNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// The files of the status page: static resources in `page/`, and the JSON that they poll.
 /// Thread-safe.
@@ -82,7 +82,7 @@ record StatusPage(ServerState server) {
         status.putArray("jobs").addAll(server.list("query-jobs"));
         // An event for each checkpoint would soon displace the state changes.
         List<JsonNode> events = server.list("query-recent-events").stream()
-                .filter(event -> !event.path("event").asText().equals("COLO_EPOCH"))
+                .filter(event -> !event.path("event").asString().equals("COLO_EPOCH"))
                 .toList();
         status.putArray("events").addAll(events.subList(Math.max(0, events.size() - EVENTS_SHOWN), events.size()));
         server.list("x-debug-query-block-graph").forEach(graph -> status.set("graph", graph));
@@ -157,7 +157,7 @@ record StatusPage(ServerState server) {
         ObjectNode drivers = Json.object();
         for (JsonNode node :
                 server.list("query-named-block-nodes", Json.object().put("flat", true))) {
-            drivers.set(node.path("node-name").asText(), node.path("drv"));
+            drivers.set(node.path("node-name").asString(), node.path("drv"));
         }
         return drivers;
     }

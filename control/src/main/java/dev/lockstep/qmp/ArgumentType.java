@@ -1,7 +1,7 @@
 package dev.lockstep.qmp;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import java.util.List;
+import tools.jackson.databind.JsonNode;
 
 /// The type of a command argument.
 public sealed interface ArgumentType {
@@ -37,8 +37,9 @@ public sealed interface ArgumentType {
         @Override
         public void check(String path, JsonNode value) throws QmpException {
             Parameter.Type.STRING.check(path, value);
-            if (!constants.contains(value.textValue())) {
-                throw new QmpException("Parameter '%s' does not accept value '%s'".formatted(path, value.textValue()));
+            if (!constants.contains(value.stringValue(null))) {
+                throw new QmpException(
+                        "Parameter '%s' does not accept value '%s'".formatted(path, value.stringValue(null)));
             }
         }
     }
@@ -78,7 +79,7 @@ public sealed interface ArgumentType {
 
         @Override
         public void check(String path, JsonNode value) throws QmpException {
-            if (!value.isTextual()) {
+            if (!value.isString()) {
                 object.check(path, value);
             }
         }

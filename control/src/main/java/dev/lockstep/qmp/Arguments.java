@@ -1,8 +1,8 @@
 package dev.lockstep.qmp;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import java.util.Optional;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// The arguments of one command, already validated against its [Parameter]s: the required ones are
 /// present, and all have their declared type.
@@ -14,7 +14,7 @@ public record Arguments(ObjectNode json) {
 
     /// A required string.
     public String string(String name) {
-        return json.required(name).textValue();
+        return json.required(name).stringValue(null);
     }
 
     /// Returns a string, or a default if it was omitted.
@@ -24,7 +24,7 @@ public record Arguments(ObjectNode json) {
 
     /// An optional string.
     public Optional<String> optionalString(String name) {
-        return Optional.ofNullable(json.get(name)).map(JsonNode::textValue);
+        return Optional.ofNullable(json.get(name)).map(JsonNode::stringValue);
     }
 
     /// A required integer.

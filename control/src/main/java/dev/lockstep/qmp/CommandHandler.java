@@ -1,7 +1,7 @@
 package dev.lockstep.qmp;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import java.io.IOException;
+import tools.jackson.databind.JsonNode;
 
 /// The implementation of a command. It may block; that delays only the calling connection.
 @FunctionalInterface

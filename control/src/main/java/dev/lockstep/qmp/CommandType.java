@@ -1,8 +1,8 @@
 package dev.lockstep.qmp;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.qmp.ArgumentType.Structure;
 import java.util.Map;
+import tools.jackson.databind.JsonNode;
 
 /// The name, description and arguments of a command.
 ///

@@ -1,13 +1,13 @@
 package dev.lockstep.qmp;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import java.io.IOException;
 import java.util.Comparator;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// The command table of a server. Validates requests and dispatches them to their handlers.
 final class Commands {
@@ -48,17 +48,17 @@ final class Commands {
         if (execute == null) {
             throw new QmpException("QMP input lacks member 'execute'");
         }
-        if (!execute.isTextual()) {
+        if (!execute.isString()) {
             throw new QmpException("QMP input member 'execute' must be a string");
         }
         JsonNode arguments = message.get("arguments");
         if (arguments == null) {
-            return new Request(execute.textValue(), Json.object());
+            return new Request(execute.stringValue(null), Json.object());
         }
         if (!(arguments instanceof ObjectNode object)) {
             throw new QmpException("QMP input member 'arguments' must be an object");
         }
-        return new Request(execute.textValue(), object);
+        return new Request(execute.stringValue(null), object);
     }
 
     /// Runs a command after checking its arguments.

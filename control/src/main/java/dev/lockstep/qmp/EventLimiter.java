@@ -1,11 +1,11 @@
 package dev.lockstep.qmp;
 
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import java.util.HashMap;
 import java.util.Map;
 import java.util.concurrent.locks.LockSupport;
 import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.node.ObjectNode;
 
 /// Limits similar events to one per second. Of those that arrive within the second, the last is
 /// sent when it ends and the others are dropped.

@@ -1,22 +1,21 @@
 package dev.lockstep.qmp;
 
-import com.fasterxml.jackson.core.JsonFactoryBuilder;
-import com.fasterxml.jackson.core.JsonProcessingException;
-import com.fasterxml.jackson.core.StreamReadConstraints;
-import com.fasterxml.jackson.core.StreamReadFeature;
-import com.fasterxml.jackson.core.StreamWriteConstraints;
-import com.fasterxml.jackson.core.json.JsonReadFeature;
-import com.fasterxml.jackson.core.json.JsonWriteFeature;
-import com.fasterxml.jackson.core.util.JsonRecyclerPools;
-import com.fasterxml.jackson.databind.DeserializationFeature;
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.json.JsonMapper;
-import com.fasterxml.jackson.databind.node.ArrayNode;
-import com.fasterxml.jackson.databind.node.JsonNodeFactory;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import java.io.IOException;
-import java.io.UncheckedIOException;
 import java.util.Map;
+import tools.jackson.core.JacksonException;
+import tools.jackson.core.StreamReadConstraints;
+import tools.jackson.core.StreamReadFeature;
+import tools.jackson.core.StreamWriteConstraints;
+import tools.jackson.core.json.JsonFactory;
+import tools.jackson.core.json.JsonReadFeature;
+import tools.jackson.core.json.JsonWriteFeature;
+import tools.jackson.core.util.JsonRecyclerPools;
+import tools.jackson.databind.DeserializationFeature;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.json.JsonMapper;
+import tools.jackson.databind.node.ArrayNode;
+import tools.jackson.databind.node.JsonNodeFactory;
+import tools.jackson.databind.node.ObjectNode;
 
 /// QMP's dialect of JSON: input may use single quotes, keys are unique, and output is ASCII that
 /// ends with CRLF.
@@ -26,7 +25,7 @@ public final class Json {
 
     /// Initialized lazily: a mapper takes 30 ms to create, and building a tree does not need one.
     private static final class Mapper {
-        static final JsonMapper MAPPER = JsonMapper.builder(new JsonFactoryBuilder()
+        static final JsonMapper MAPPER = JsonMapper.builder(JsonFactory.builder()
                         // By default, each virtual thread would allocate and keep its own buffers.
                         // This pool takes no lock, and has a set for each thread that parses at the same time.
                         .recyclerPool(JsonRecyclerPools.newConcurrentDequePool())
@@ -74,7 +73,7 @@ public final class Json {
     static JsonNode parse(byte[] bytes, int length) throws IOException {
         try {
             return Mapper.MAPPER.readTree(bytes, 0, length);
-        } catch (JsonProcessingException e) {
+        } catch (JacksonException e) {
             throw new IOException(e.getOriginalMessage(), e);
         }
     }
@@ -85,7 +84,7 @@ public final class Json {
     public static JsonNode parse(String text) throws IOException {
         try {
             return Mapper.MAPPER.readTree(text);
-        } catch (JsonProcessingException e) {
+        } catch (JacksonException e) {
             throw new IOException(e.getOriginalMessage(), e);
         }
     }
@@ -97,15 +96,11 @@ public final class Json {
 
     /// Serializes a message for sending.
     static byte[] line(JsonNode document) {
-        try {
-            byte[] bytes = Mapper.MAPPER.writeValueAsBytes(document);
-            byte[] line = new byte[bytes.length + 2];
-            System.arraycopy(bytes, 0, line, 0, bytes.length);
-            line[bytes.length] = '\r';
-            line[bytes.length + 1] = '\n';
-            return line;
-        } catch (JsonProcessingException e) {
-            throw new UncheckedIOException("the JSON tree cannot be serialized", e);
-        }
+        byte[] bytes = Mapper.MAPPER.writeValueAsBytes(document);
+        byte[] line = new byte[bytes.length + 2];
+        System.arraycopy(bytes, 0, line, 0, bytes.length);
+        line[bytes.length] = '\r';
+        line[bytes.length + 1] = '\n';
+        return line;
     }
 }

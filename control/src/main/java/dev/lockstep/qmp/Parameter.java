@@ -1,6 +1,6 @@
 package dev.lockstep.qmp;
 
-import com.fasterxml.jackson.databind.JsonNode;
+import tools.jackson.databind.JsonNode;
 
 /// A parameter of a command, or a member of an object among its arguments. A command rejects
 /// arguments that it has not declared.
@@ -46,7 +46,7 @@ public record Parameter(String name, ArgumentType type, boolean optional, String
 
         private boolean accepts(JsonNode value) {
             return switch (this) {
-                case STRING -> value.isTextual();
+                case STRING -> value.isString();
                 case INTEGER -> value.isIntegralNumber() && value.canConvertToLong();
                 case NUMBER -> value.isNumber();
                 case BOOLEAN -> value.isBoolean();

@@ -1,7 +1,5 @@
 package dev.lockstep.qmp;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Dialer;
 import dev.lockstep.nbd.tls.ClientTls;
@@ -25,6 +23,8 @@ import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.atomic.AtomicReference;
 import javax.net.ssl.SSLEngine;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// A connection to a QMP monitor. Thread-safe: each [#execute] waits for its own reply.
 ///
@@ -293,14 +293,14 @@ public final class QmpClient implements AutoCloseable {
             return value;
         }
         JsonNode error = reply.path("error");
-        ErrorClass kind = ErrorClass.of(error.path("class").asText());
+        ErrorClass kind = ErrorClass.of(error.path("class").asString());
         throw new QmpException(
                 kind,
                 kind == ErrorClass.COMMAND_NOT_FOUND
                         ? ("the monitor at %s has no command '%s', so it belongs to a different kind of server; check the "
                                         + "address")
                                 .formatted(address, command)
-                        : error.path("desc").asText("an error without a description"));
+                        : error.path("desc").asString("an error without a description"));
     }
 
     private void write(Thread reader) {
@@ -350,11 +350,12 @@ public final class QmpClient implements AutoCloseable {
     }
 
     private void dispatch(ObjectNode message) {
-        if (message.path("event").isTextual()) {
+        if (message.path("event").isString()) {
             listener.eventMessage(message);
             JsonNode data = message.get("data");
             listener.event(new Event(
-                    message.path("event").textValue(), data instanceof ObjectNode object ? object : Json.object()));
+                    message.path("event").stringValue(null),
+                    data instanceof ObjectNode object ? object : Json.object()));
             return;
         }
         BlockingQueue<Outcome> reply = waiting.get(message.path(ID).asLong(0));

@@ -1,7 +1,5 @@
 package dev.lockstep.qmp;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Deadline;
 import dev.lockstep.nbd.Dialer;
@@ -17,6 +15,8 @@ import java.nio.channels.SocketChannel;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// A byte stream through a monitor's address, with the monitor's TLS and authorization.
 ///
@@ -68,8 +68,8 @@ public final class QmpTunnel {
             JsonNode error = readLine(channel).get("error");
             if (error != null) {
                 throw new QmpException(
-                        ErrorClass.of(error.path("class").asText()),
-                        error.path("desc").asText());
+                        ErrorClass.of(error.path("class").asString()),
+                        error.path("desc").asString());
             }
             open = true;
             return channel;

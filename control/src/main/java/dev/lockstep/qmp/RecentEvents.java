@@ -1,9 +1,9 @@
 package dev.lockstep.qmp;
 
-import com.fasterxml.jackson.databind.node.ArrayNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import java.util.ArrayDeque;
 import java.util.Deque;
+import tools.jackson.databind.node.ArrayNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// The last events of a monitor, for `query-recent-events`. Thread-safe.
 final class RecentEvents {

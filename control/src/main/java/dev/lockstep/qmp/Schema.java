@@ -1,7 +1,5 @@
 package dev.lockstep.qmp;
 
-import com.fasterxml.jackson.databind.node.ArrayNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.qmp.ArgumentType.Choice;
 import dev.lockstep.qmp.ArgumentType.ListOf;
 import dev.lockstep.qmp.ArgumentType.Structure;
@@ -10,6 +8,8 @@ import java.util.Collection;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import tools.jackson.databind.node.ArrayNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// Builds the reply to `query-qmp-schema` in QEMU's format. Unlike QEMU's, its type names are
 /// readable, and every return type is `any`.

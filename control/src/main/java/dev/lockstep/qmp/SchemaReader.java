@@ -1,6 +1,5 @@
 package dev.lockstep.qmp;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.qmp.ArgumentType.Choice;
 import dev.lockstep.qmp.ArgumentType.ListOf;
 import dev.lockstep.qmp.ArgumentType.Structure;
@@ -9,6 +8,7 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.TreeMap;
+import tools.jackson.databind.JsonNode;
 
 /// Parses a reply to `query-qmp-schema` from Lockstep or QEMU.
 final class SchemaReader {
@@ -23,16 +23,16 @@ final class SchemaReader {
 
     /// Commands and types have separate name spaces.
     private static String key(JsonNode entry) {
-        String name = entry.path("name").asText();
-        return entry.path("meta-type").asText().equals("command") ? "command " + name : name;
+        String name = entry.path("name").asString();
+        return entry.path("meta-type").asString().equals("command") ? "command " + name : name;
     }
 
     Map<String, CommandType> commands() {
         Map<String, CommandType> commands = new TreeMap<>();
         entries.forEach((key, entry) -> {
             if (key.startsWith("command ")) {
-                String name = entry.path("name").asText();
-                String type = entry.path("arg-type").asText();
+                String name = entry.path("name").asString();
+                String type = entry.path("arg-type").asString();
                 commands.put(name, new CommandType(name, "", structure(type, 0)));
             }
         });
@@ -44,16 +44,16 @@ final class SchemaReader {
         if (entry == null || depth > DEPTH_MAX) {
             return Parameter.Type.ANY;
         }
-        return switch (entry.path("meta-type").asText()) {
+        return switch (entry.path("meta-type").asString()) {
             case "object" -> structure(name, depth);
-            case "array" -> new ListOf(type(entry.path("element-type").asText(), depth + 1));
+            case "array" -> new ListOf(type(entry.path("element-type").asString(), depth + 1));
             case "enum" -> {
                 List<String> words = new ArrayList<>();
-                entry.path("values").forEach(word -> words.add(word.asText()));
+                entry.path("values").forEach(word -> words.add(word.asString()));
                 yield new Choice(name, words);
             }
             case "builtin" ->
-                switch (entry.path("json-type").asText()) {
+                switch (entry.path("json-type").asString()) {
                     case "string" -> Parameter.Type.STRING;
                     case "int" -> Parameter.Type.INTEGER;
                     case "number" -> Parameter.Type.NUMBER;
@@ -70,15 +70,15 @@ final class SchemaReader {
         Map<String, Parameter> members = new TreeMap<>();
         if (entry != null) {
             entry.path("variants")
-                    .forEach(variant -> structure(variant.path("type").asText(), depth + 1)
+                    .forEach(variant -> structure(variant.path("type").asString(), depth + 1)
                             .members()
                             .forEach(member -> members.put(member.name(), member.asOptional())));
             for (JsonNode member : entry.path("members")) {
-                String called = member.path("name").asText();
+                String called = member.path("name").asString();
                 members.put(
                         called,
                         new Parameter(
-                                called, type(member.path("type").asText(), depth + 1), member.has("default"), ""));
+                                called, type(member.path("type").asString(), depth + 1), member.has("default"), ""));
             }
         }
         return new Structure(name, List.copyOf(members.values()), entry != null && entry.has("variants"));

@@ -1,7 +1,5 @@
 package dev.lockstep.qmp;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.nbd.tls.TlsFailure;
 import java.io.IOException;
 import java.nio.channels.ByteChannel;
@@ -12,6 +10,8 @@ import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// The server's side of one connection: negotiation, commands in order, and events.
 final class ServerConnection implements Caller {
@@ -285,7 +285,7 @@ final class ServerConnection implements Caller {
         QmpServer.Volumes volumes = host.volumes();
         JsonNode name = volumes == null ? null : arguments.remove(QmpServer.VOLUME);
         if (volumes != null && name != null) {
-            QmpServer selected = volumes.monitorOf(name.asText());
+            QmpServer selected = volumes.monitorOf(name.asString());
             selected.adopt(this);
             server = selected;
             host.forget(this);

@@ -1,8 +1,5 @@
 package dev.lockstep.qmp;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ArrayNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import java.io.IOException;
 import java.util.List;
 import java.util.Map;
@@ -11,6 +8,9 @@ import java.util.Queue;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ConcurrentLinkedQueue;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ArrayNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// The command with which another host polls many volumes in one exchange.
 ///
@@ -82,9 +82,9 @@ public final class VolumePolls implements CommandHandler {
             }
             polls.computeIfAbsent(
                             added.path("id").asLong(),
-                            _ -> new Poll(added.path("volume").asText(), caller.description()))
+                            _ -> new Poll(added.path("volume").asString(), caller.description()))
                     .set(
-                            new Commands.Request(added.path("execute").asText(), given),
+                            new Commands.Request(added.path("execute").asString(), given),
                             added.path("lazy").asBoolean());
         }
 

@@ -4,7 +4,6 @@ import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
@@ -18,6 +17,7 @@ import java.nio.file.Path;
 import java.time.Duration;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import tools.jackson.databind.JsonNode;
 
 class AmendCommandTest {
     private static final String OPEN =
@@ -68,8 +68,8 @@ class AmendCommandTest {
                 "x-blockdev-amend",
                 "{'job-id': 'j', 'node-name': 'n', 'options': {'driver': 'luks', %s}}".formatted(change));
         await().atMost(Duration.ofMinutes(1))
-                .until(() -> job(daemon).path("status").asText().equals("concluded"));
-        String error = job(daemon).path("error").asText();
+                .until(() -> job(daemon).path("status").asString().equals("concluded"));
+        String error = job(daemon).path("error").asString();
         run(daemon, "job-dismiss", "{'id': 'j'}");
         return error;
     }

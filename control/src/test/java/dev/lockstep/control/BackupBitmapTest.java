@@ -5,7 +5,6 @@ import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.nbd.client.RemoteDevice;
 import java.nio.ByteBuffer;
@@ -18,6 +17,7 @@ import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import tools.jackson.databind.JsonNode;
 
 /// Tests backups that leave their uncopied blocks marked in a dirty bitmap.
 class BackupBitmapTest {
@@ -75,7 +75,7 @@ class BackupBitmapTest {
 
     private long marked() throws Exception {
         for (JsonNode node : daemon.run("query-named-block-nodes", "{}")) {
-            if (node.get("node-name").asText().equals("disk")) {
+            if (node.get("node-name").asString().equals("disk")) {
                 return node.at("/dirty-bitmaps/0/count").asLong();
             }
         }

@@ -191,7 +191,7 @@ class BlockStatusTest extends DaemonFixture {
         assertEquals(
                 "",
                 run("human-monitor-command", "{'command-line': '%s'}".formatted(line))
-                        .asText());
+                        .asString());
     }
 
     private ByteBuffer contents(String node) throws Exception {

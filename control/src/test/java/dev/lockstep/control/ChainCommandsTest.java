@@ -5,7 +5,6 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.Host;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Slow;
@@ -23,6 +22,7 @@ import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
+import tools.jackson.databind.JsonNode;
 
 class ChainCommandsTest {
     @TempDir
@@ -75,7 +75,7 @@ class ChainCommandsTest {
                  'auto-dismiss': false}\
                 """);
             awaitStatus(daemon, "concluded");
-            assertEquals("", job(daemon).path("error").asText());
+            assertEquals("", job(daemon).path("error").asString());
         }
     }
 
@@ -102,7 +102,7 @@ class ChainCommandsTest {
                     "block-commit",
                     "{'job-id': 'j', 'device': 'top', 'top': 'mid', 'base': '../low', 'auto-dismiss': false}");
             awaitStatus(daemon, "concluded");
-            assertEquals("", job(daemon).path("error").asText());
+            assertEquals("", job(daemon).path("error").asString());
         }
         assertTrue(Files.readString(inner.resolve("mid"), StandardCharsets.ISO_8859_1)
                 .contains("./../low"));
@@ -126,9 +126,9 @@ class ChainCommandsTest {
             awaitNoJob(daemon);
             assertEquals(
                     "filter",
-                    daemon.run("query-block-exports", "{}").at("/0/node-name").asText());
+                    daemon.run("query-block-exports", "{}").at("/0/node-name").asString());
             assertFalse(daemon.run("query-named-block-nodes", "{}")
-                    .findValuesAsText("node-name")
+                    .findValuesAsString("node-name")
                     .contains("top"));
         }
     }
@@ -160,7 +160,7 @@ class ChainCommandsTest {
             awaitStatus(daemon, "pending");
             run(daemon, "job-finalize", "{'id': 'j'}");
             awaitStatus(daemon, "concluded");
-            assertEquals("", job(daemon).path("error").asText());
+            assertEquals("", job(daemon).path("error").asString());
         }
     }
 
@@ -223,10 +223,10 @@ class ChainCommandsTest {
             awaitNoJob(daemon);
             assertFalse(daemon.events().stream().anyMatch(event -> event.data().has("error")));
             for (JsonNode node : daemon.run("query-named-block-nodes", "{}")) {
-                if (node.get("node-name").asText().equals("next")) {
+                if (node.get("node-name").asString().equals("next")) {
                     assertEquals(
                             directory.resolve("low").toString(),
-                            node.at("/image/backing-image/filename").asText());
+                            node.at("/image/backing-image/filename").asString());
                 }
             }
         }
@@ -267,7 +267,7 @@ class ChainCommandsTest {
     private static boolean exists(Monitored daemon, String name) {
         try {
             for (JsonNode node : daemon.run("query-named-block-nodes", "{'flat': true}")) {
-                if (node.get("node-name").asText().equals(name)) {
+                if (node.get("node-name").asString().equals(name)) {
                     return true;
                 }
             }
@@ -279,7 +279,7 @@ class ChainCommandsTest {
 
     private static void awaitStatus(Monitored daemon, String status) {
         await().atMost(Duration.ofMinutes(1))
-                .until(() -> job(daemon).path("status").asText().equals(status));
+                .until(() -> job(daemon).path("status").asString().equals(status));
     }
 
     private static void awaitEvents(Monitored daemon, String name, int count) {
@@ -305,8 +305,8 @@ class ChainCommandsTest {
 
     private static boolean isReadOnly(Monitored daemon, Path file) throws Exception {
         for (JsonNode node : daemon.run("query-named-block-nodes", "{'flat': true}")) {
-            if (node.get("drv").asText().equals("file")
-                    && node.get("file").asText().equals(file.toString())) {
+            if (node.get("drv").asString().equals("file")
+                    && node.get("file").asString().equals(file.toString())) {
                 return node.get("ro").asBoolean();
             }
         }

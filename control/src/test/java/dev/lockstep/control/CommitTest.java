@@ -4,7 +4,6 @@ import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.Host;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.nbd.client.RemoteDevice;
@@ -18,6 +17,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
+import tools.jackson.databind.JsonNode;
 
 /// Tests commit on backing chains opened as libvirt does, with a separate node for each image and each file.
 @NeedsPeers
@@ -150,14 +150,14 @@ class CommitTest {
             JsonNode _ = awaitJob("ready");
             run("job-complete", "{'id': 'j'}");
         }
-        assertEquals("", awaitJob("concluded").path("error").asText());
+        assertEquals("", awaitJob("concluded").path("error").asString());
     }
 
     private JsonNode awaitJob(String status) {
         return await().atMost(Duration.ofMinutes(1))
                 .until(
                         () -> daemon.run("query-jobs", "{}").path(0),
-                        job -> job.path("status").asText().equals(status));
+                        job -> job.path("status").asString().equals(status));
     }
 
     private ByteBuffer seen() throws Exception {

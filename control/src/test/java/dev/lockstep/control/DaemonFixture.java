@@ -4,7 +4,6 @@ import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.image.DiskAgent;
 import dev.lockstep.nbd.client.RemoteDevice;
@@ -17,6 +16,7 @@ import java.util.Arrays;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.io.TempDir;
+import tools.jackson.databind.JsonNode;
 
 /// Base of tests that drive an in-process daemon with images in a temporary directory.
 abstract class DaemonFixture {
@@ -87,7 +87,7 @@ abstract class DaemonFixture {
 
     /// Waits for job `j` to conclude, dismisses it and returns its error, or an empty string.
     String dismiss() throws Exception {
-        String error = awaitStatus("concluded").path("error").asText();
+        String error = awaitStatus("concluded").path("error").asString();
         run("job-dismiss", "{'id': 'j'}");
         return error;
     }
@@ -108,7 +108,7 @@ abstract class DaemonFixture {
                 .pollInterval(Duration.ofMillis(2))
                 .until(
                         () -> run("query-jobs", "{}").path(0),
-                        job -> job.path("status").asText().equals(status));
+                        job -> job.path("status").asString().equals(status));
     }
 
     static String exportOf(String id, String node) {
@@ -139,7 +139,7 @@ abstract class DaemonFixture {
     JsonNode node(String name) throws Exception {
         return run("query-named-block-nodes", "{'flat': true}")
                 .valueStream()
-                .filter(node -> node.get("node-name").asText().equals(name))
+                .filter(node -> node.get("node-name").asString().equals(name))
                 .findFirst()
                 .orElseThrow();
     }

@@ -3,7 +3,6 @@ package dev.lockstep.control;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.posix.Libc;
 import dev.lockstep.image.KeyValues;
 import dev.lockstep.qmp.Json;
@@ -22,6 +21,7 @@ import java.time.InstantSource;
 import java.util.List;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import tools.jackson.databind.JsonNode;
 
 /// Tests file descriptor passing over the monitor socket.
 class DescriptorTest {
@@ -50,7 +50,7 @@ class DescriptorTest {
                 send(arena, socket, "{\"execute\": \"add-fd\"}", -1);
                 assertEquals(
                         "No file descriptor supplied via SCM_RIGHTS",
-                        next(client).at("/error/desc").asText());
+                        next(client).at("/error/desc").asString());
                 send(
                         arena,
                         socket,
@@ -59,7 +59,7 @@ class DescriptorTest {
                 assertEquals(7, next(client).at("/return/fdset-id").asInt());
             }
             JsonNode sets = daemon.run("query-fdsets", "{}");
-            assertEquals("rw", sets.at("/0/fds/0/opaque").asText());
+            assertEquals("rw", sets.at("/0/fds/0/opaque").asString());
             JsonNode _ = daemon.run("blockdev-add", "{'driver': 'file', 'node-name': 'f', 'filename': '/dev/fdset/7'}");
             JsonNode _ = daemon.run("remove-fd", "{'fdset-id': 7}");
             assertEquals("[]", daemon.run("query-fdsets", "{}").toString());
@@ -73,7 +73,7 @@ class DescriptorTest {
                     "{'node-name': 'f', 'snapshot-file': '%s', 'snapshot-node-name': 'o'}"
                             .formatted(directory.resolve("top")));
             for (JsonNode node : daemon.run("query-named-block-nodes", "{}")) {
-                boolean covered = node.path("node-name").asText().equals("f");
+                boolean covered = node.path("node-name").asString().equals("f");
                 assertEquals(covered, node.path("ro").asBoolean(), node::toString);
             }
             assertTrue(

@@ -261,7 +261,7 @@ class DiskSwitchesTest extends SwitchFixture {
                 "quorum,node-name=disk,vote-threshold=1,read-pattern=fifo,children.0=replica");
         run("xen-set-replication", "{'enable': true, 'primary': false}");
         run("xen-set-replication", "{'enable': false, 'primary': false, 'failover': true}");
-        await().until(() -> run("query-replication", "{}").at("/0/state").asText(), "committed"::equals);
+        await().until(() -> run("query-replication", "{}").at("/0/state").asString(), "committed"::equals);
         assertEquals("", runJob("drive-mirror", "'device': 'target', 'target': '@b', 'sync': 'full'", true));
         assertSurvivesRestart();
         assertSurvivesRestart();
@@ -383,7 +383,7 @@ class DiskSwitchesTest extends SwitchFixture {
     }
 
     private String startImage() throws Exception {
-        return run("query-disk-switches", "{}").at("/0/start-image").asText();
+        return run("query-disk-switches", "{}").at("/0/start-image").asString();
     }
 
     /// Makes the state directory or a temporary file impossible to create, also for root.

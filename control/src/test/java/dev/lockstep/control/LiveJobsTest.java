@@ -5,7 +5,6 @@ import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
@@ -18,6 +17,7 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.atomic.AtomicInteger;
 import org.junit.jupiter.api.Test;
+import tools.jackson.databind.JsonNode;
 
 /// Tests block jobs that copy a disk while a guest writes to it.
 class LiveJobsTest extends WrittenDisk {
@@ -56,7 +56,7 @@ class LiveJobsTest extends WrittenDisk {
     private String nodes() throws Exception {
         List<String> names = new ArrayList<>();
         for (JsonNode node : daemon.run("query-named-block-nodes", "{'flat': true}")) {
-            String name = node.get("node-name").asText();
+            String name = node.get("node-name").asString();
             if (!name.startsWith("#") && !name.equals("target")) {
                 names.add(name);
             }
@@ -252,7 +252,7 @@ class LiveJobsTest extends WrittenDisk {
         awaitEvent("BLOCK_JOB_PENDING");
         run("job-finalize", "{'id': 'b'}");
         await().atMost(TIMEOUT).until(() -> statuses().contains("concluded"));
-        assertEquals("b", daemon.run("query-block-jobs", "{}").at("/0/device").asText());
+        assertEquals("b", daemon.run("query-block-jobs", "{}").at("/0/device").asString());
         run("job-dismiss", "{'id': 'b'}");
         assertTrue(daemon.run("query-jobs", "{}").isEmpty());
         assertArrayEquals(expected, Files.readAllBytes(directory.resolve("target")));

@@ -41,7 +41,7 @@ class MirrorTest extends WrittenDisk {
         run("blockdev-del", "{'node-name': 'source'}");
         assertEquals(
                 "target",
-                daemon.run("query-block-exports", "{}").at("/0/node-name").asText());
+                daemon.run("query-block-exports", "{}").at("/0/node-name").asString());
     }
 
     @ParameterizedTest
@@ -59,7 +59,7 @@ class MirrorTest extends WrittenDisk {
         guest.stop();
         assertEquals(
                 "target",
-                daemon.run("query-block-exports", "{}").at("/0/node-name").asText());
+                daemon.run("query-block-exports", "{}").at("/0/node-name").asString());
         assertArrayEquals(expected, Files.readAllBytes(directory.resolve("target")));
     }
 
@@ -98,7 +98,7 @@ class MirrorTest extends WrittenDisk {
         awaitJobs("paused");
         assertEquals(
                 "nospace",
-                daemon.run("query-block-jobs", "{}").at("/0/io-status").asText());
+                daemon.run("query-block-jobs", "{}").at("/0/io-status").asString());
         run("job-resume", "{'id': 'disk'}");
         awaitJobs("ready");
         assertArrayEquals(expected, Files.readAllBytes(directory.resolve("target")));
@@ -200,8 +200,10 @@ class MirrorTest extends WrittenDisk {
     /// @param status the status of the only job, or empty for no job
     private void awaitJobs(String status) {
         await().atMost(TIMEOUT)
-                .until(() ->
-                        daemon.run("query-jobs", "{}").at("/0/status").asText().equals(status));
+                .until(() -> daemon.run("query-jobs", "{}")
+                        .at("/0/status")
+                        .asString()
+                        .equals(status));
     }
 
     private void write(int offset) throws BlockException {

@@ -3,8 +3,6 @@ package dev.lockstep.control;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.control.node.DiskSwitches;
@@ -26,6 +24,8 @@ import java.time.Duration;
 import java.time.InstantSource;
 import java.util.List;
 import java.util.concurrent.CopyOnWriteArrayList;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// Test fixture: a daemon with an NBD server, and a client connected to its monitor.
 final class Monitored implements AutoCloseable {
@@ -77,7 +77,7 @@ final class Monitored implements AutoCloseable {
                 .until(() -> events.stream()
                         .skip(earlier)
                         .anyMatch(it -> it.name().equals("BLOCK_EXPORT_DELETED")
-                                && it.data().path("id").asText().equals(id)));
+                                && it.data().path("id").asString().equals(id)));
     }
 
     /// Connects an NBD client to an export.

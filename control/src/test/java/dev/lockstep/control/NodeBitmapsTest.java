@@ -3,7 +3,6 @@ package dev.lockstep.control;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.image.ImageText;
 import dev.lockstep.image.NewOverlayImage;
@@ -19,6 +18,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
+import tools.jackson.databind.JsonNode;
 
 /// Tests dirty bitmaps on nodes other than qcow2 images, and across several nodes.
 class NodeBitmapsTest {
@@ -65,11 +65,11 @@ class NodeBitmapsTest {
     private List<String> bitmaps(String node) throws Exception {
         List<String> found = new ArrayList<>();
         for (JsonNode each : daemon.run("query-named-block-nodes", "{}")) {
-            if (each.get("node-name").asText().equals(node) && each.has("dirty-bitmaps")) {
+            if (each.get("node-name").asString().equals(node) && each.has("dirty-bitmaps")) {
                 for (JsonNode one : each.get("dirty-bitmaps")) {
                     found.add("%s %d%s%s%s"
                             .formatted(
-                                    one.path("name").asText(),
+                                    one.path("name").asString(),
                                     one.get("count").asLong() / KIB,
                                     one.get("recording").asBoolean() ? " recording" : "",
                                     one.get("busy").asBoolean() ? " busy" : "",

@@ -5,7 +5,6 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Host;
 import dev.lockstep.block.NeedsPeers;
@@ -22,6 +21,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
+import tools.jackson.databind.JsonNode;
 
 /// Tests adding, reopening and using nodes through the monitor.
 class NodesTest {
@@ -93,8 +93,8 @@ class NodesTest {
                     "{'id': 'd', 'bps': 0, 'bps_rd': 0, 'bps_wr': 0, 'iops': 70, 'iops_max': 90,"
                             + " 'iops_rd': 0, 'iops_wr': 0, 'group': 'g'}");
             JsonNode disk = daemon.run("query-block", "{}").at("/0/inserted");
-            assertEquals("n", disk.path("node-name").asText());
-            assertEquals("g", disk.path("group").asText());
+            assertEquals("n", disk.path("node-name").asString());
+            assertEquals("g", disk.path("group").asString());
             assertEquals(70, disk.path("iops").asInt());
             assertEquals(90, disk.path("iops_max").asInt());
         }
@@ -127,10 +127,10 @@ class NodesTest {
             JsonNode made = daemon.run("query-named-block-nodes", "{}").at("/0/image");
             assertEquals(1 << 20, made.path("virtual-size").asInt());
             assertEquals(4096, made.path("cluster-size").asInt());
-            assertEquals("0.10", made.at("/format-specific/data/compat").asText(), made::toString);
+            assertEquals("0.10", made.at("/format-specific/data/compat").asString(), made::toString);
             JsonNode _ =
                     daemon.run("blockdev-create", "{'job-id': 'j', 'options': %s}".formatted(options.formatted(image)));
-            assertTrue(outcome(daemon).path("error").asText().contains("lock"));
+            assertTrue(outcome(daemon).path("error").asString().contains("lock"));
         }
     }
 
@@ -159,7 +159,7 @@ class NodesTest {
                             ? image.formatted(format, 512, "'subformat': 'monolithicFlat'", file)
                             : image.formatted(format, 100, options, file))) {
                 JsonNode _ = daemon.run("blockdev-create", "{'job-id': 'j', 'options': %s}".formatted(wrong));
-                String error = outcome(daemon).path("error").asText();
+                String error = outcome(daemon).path("error").asString();
                 assertTrue(!error.isEmpty() && !error.contains("internal"), wrong + error);
                 JsonNode _ = daemon.run("job-dismiss", "{'id': 'j'}");
             }
@@ -203,7 +203,7 @@ class NodesTest {
         return await().atMost(Duration.ofMinutes(1))
                 .until(
                         () -> daemon.run("query-jobs", "{}").path(0),
-                        job -> job.path("status").asText().equals("concluded"));
+                        job -> job.path("status").asString().equals("concluded"));
     }
 
     @Test
@@ -219,7 +219,7 @@ class NodesTest {
             JsonNode _ = daemon.run("blockdev-insert-medium", "{'id': 'cd', 'node-name': 'n'}");
             assertEquals(
                     "n",
-                    daemon.run("query-block", "{}").at("/0/inserted/node-name").asText());
+                    daemon.run("query-block", "{}").at("/0/inserted/node-name").asString());
             assertTrue(daemon.refusal("blockdev-del", "{'node-name': 'n'}").contains("cd"));
             JsonNode _ = daemon.run("device_add", DEVICE.replace("'n'", "'cd'"));
             assertTrue(daemon.refusal("eject", "{'id': 'd'}").contains("not removable"));

@@ -3,11 +3,11 @@ package dev.lockstep.control;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.NeedsPeers;
 import java.nio.file.Path;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import tools.jackson.databind.JsonNode;
 
 /// Tests objects as exposed by the QEMU object model (QOM), and disk access through text commands.
 class ObjectsTest {
@@ -71,6 +71,6 @@ class ObjectsTest {
 
     private static String io(Monitored daemon, String line) throws Exception {
         return daemon.run("human-monitor-command", "{'command-line': '%s'}".formatted(line))
-                .asText();
+                .asString();
     }
 }

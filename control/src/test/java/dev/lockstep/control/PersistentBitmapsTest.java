@@ -5,7 +5,6 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.Host;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.WriteFlag;
@@ -24,6 +23,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
+import tools.jackson.databind.JsonNode;
 
 /// Tests persistent bitmaps, which are stored in a side file for a raw disk and inside the image for qcow2.
 @NeedsPeers
@@ -87,10 +87,10 @@ class PersistentBitmapsTest {
     private List<String> bitmaps(String node) throws Exception {
         List<String> found = new ArrayList<>();
         for (JsonNode each : daemon.run("query-named-block-nodes", "{}")) {
-            if (each.get("node-name").asText().equals(node) && each.has("dirty-bitmaps")) {
+            if (each.get("node-name").asString().equals(node) && each.has("dirty-bitmaps")) {
                 for (JsonNode one : each.get("dirty-bitmaps")) {
                     assertTrue(one.get("persistent").asBoolean());
-                    found.add(one.path("name").asText()
+                    found.add(one.path("name").asString()
                             + (one.has("inconsistent")
                                     ? " ?"
                                     : " " + one.get("count").asLong() / KIB));

@@ -7,7 +7,6 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.block.WriteFlag;
@@ -38,6 +37,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
+import tools.jackson.databind.JsonNode;
 
 /// Tests the options, references and events that programs written for qemu-storage-daemon rely on.
 final class QemuCompatibilityTest {
@@ -87,7 +87,7 @@ final class QemuCompatibilityTest {
         await().until(() -> {
             JsonNode job = daemon.run("query-jobs", "{}").path(0);
             assertFalse(job.has("error"), job::toString);
-            return job.path("status").asText().equals(status);
+            return job.path("status").asString().equals(status);
         });
     }
 
@@ -109,7 +109,7 @@ final class QemuCompatibilityTest {
 
     private JsonNode node(String name) throws Exception {
         for (JsonNode node : daemon.run("query-named-block-nodes", "{}")) {
-            if (node.path("node-name").asText().equals(name)) {
+            if (node.path("node-name").asString().equals(name)) {
                 return node;
             }
         }
@@ -209,9 +209,9 @@ final class QemuCompatibilityTest {
         await().until(() -> !corruptions().isEmpty());
         assertEquals(1, corruptions().size());
         JsonNode data = corruptions().getFirst().data();
-        assertEquals("n", data.path("node-name").asText());
+        assertEquals("n", data.path("node-name").asString());
         assertTrue(data.path("fatal").asBoolean());
-        assertTrue(data.path("msg").asText().contains("L1"), data::toString);
+        assertTrue(data.path("msg").asString().contains("L1"), data::toString);
     }
 
     private List<Event> corruptions() {
@@ -252,7 +252,7 @@ final class QemuCompatibilityTest {
                 "blockdev-add",
                 "{'driver': 'raw', 'node-name': 'n', 'read-only': true, 'file': %s}",
                 child.replace("@", directory + "/"));
-        assertTrue(daemon.run("query-named-block-nodes", "{}").findValuesAsText("drv").stream()
+        assertTrue(daemon.run("query-named-block-nodes", "{}").findValuesAsString("drv").stream()
                 .anyMatch(driver -> driver.startsWith("blk")));
         try (RemoteDevice disk = export("n", false)) {
             assertHolds(disk, 0, MIB, 7);

@@ -7,7 +7,6 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.graph.Abortable;
@@ -34,6 +33,7 @@ import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.EnumSource;
 import org.junit.jupiter.params.provider.ValueSource;
+import tools.jackson.databind.JsonNode;
 
 /// Tests a quorum whose children have a format above an export. The format caches its tables.
 @Slow
@@ -89,7 +89,7 @@ class QuorumOfFormatsTest extends DaemonFixture {
 
         stopExport();
         startExport("c", "other");
-        awaitAssertion(() -> assertEquals("stranger", child().path("admission").asText(), child().toString()));
+        awaitAssertion(() -> assertEquals("stranger", child().path("admission").asString(), child().toString()));
         write(1, 2);
         disk.flush();
         daemon.graph().disconnect(disk);
@@ -153,7 +153,7 @@ class QuorumOfFormatsTest extends DaemonFixture {
         Files.write(image("c.quorum"), state);
         startExport("c", "c");
 
-        awaitAssertion(() -> assertEquals("blank", child().path("admission").asText(), child().toString()));
+        awaitAssertion(() -> assertEquals("blank", child().path("admission").asString(), child().toString()));
         awaitState("in-sync");
         assertImageHas(1, 2);
     }
@@ -188,7 +188,7 @@ class QuorumOfFormatsTest extends DaemonFixture {
 
         restartWithCopy();
 
-        awaitAssertion(() -> assertEquals("blank", child().path("admission").asText(), child().toString()));
+        awaitAssertion(() -> assertEquals("blank", child().path("admission").asString(), child().toString()));
         awaitState("in-sync");
     }
 
@@ -266,7 +266,7 @@ class QuorumOfFormatsTest extends DaemonFixture {
 
         String reason = obstacle == Obstacle.USER ? "it has another user" : "it includes a filter";
         awaitAssertion(() -> {
-            String problem = child().path("problem").asText();
+            String problem = child().path("problem").asString();
             assertTrue(problem.contains("the export has another image") && problem.contains(reason), problem);
             assertTrue(problem.contains("Remove that obstacle, or run `lockstep quorum replace`"), problem);
         });
@@ -286,7 +286,7 @@ class QuorumOfFormatsTest extends DaemonFixture {
 
         restartWithCopy();
 
-        awaitAssertion(() -> assertEquals("changed", child().path("admission").asText(), child().toString()));
+        awaitAssertion(() -> assertEquals("changed", child().path("admission").asString(), child().toString()));
         awaitState("in-sync");
         write(1, 2);
         assertImageHas(1, 2);
@@ -320,11 +320,11 @@ class QuorumOfFormatsTest extends DaemonFixture {
         startExport("c", "c");
 
         if (hasHeader) {
-            awaitAssertion(() -> assertEquals("blank", child().path("admission").asText(), child().toString()));
+            awaitAssertion(() -> assertEquals("blank", child().path("admission").asString(), child().toString()));
             awaitState("in-sync");
             assertImageHas(1);
         } else {
-            awaitAssertion(() -> assertTrue(child().path("problem").asText().contains("qcow2"), child().toString()));
+            awaitAssertion(() -> assertTrue(child().path("problem").asString().contains("qcow2"), child().toString()));
             write(0, 1);
             disk.flush();
             assertArrayEquals(blank, Files.readAllBytes(image("c")));
@@ -356,7 +356,7 @@ class QuorumOfFormatsTest extends DaemonFixture {
         startExport("c", "c");
 
         awaitAssertion(
-                () -> assertEquals("second-writer", child().path("admission").asText(), child().toString()));
+                () -> assertEquals("second-writer", child().path("admission").asString(), child().toString()));
         assertEquals(0, client.reconnections());
         assertArrayEquals(taken, Files.readAllBytes(image("c")));
     }
@@ -389,8 +389,8 @@ class QuorumOfFormatsTest extends DaemonFixture {
     private void awaitReadmission(int index) {
         awaitAssertion(() -> {
             JsonNode child = run("query-quorum", "{}").get(index);
-            assertEquals("identified", child.path("admission").asText(), child.toString());
-            assertEquals("in-sync", child.path("state").asText(), child.toString());
+            assertEquals("identified", child.path("admission").asString(), child.toString());
+            assertEquals("in-sync", child.path("state").asString(), child.toString());
         });
     }
 
@@ -508,7 +508,7 @@ class QuorumOfFormatsTest extends DaemonFixture {
     }
 
     private void awaitState(String state) {
-        awaitAssertion(() -> assertEquals(state, child().get("state").asText(), child().toString()));
+        awaitAssertion(() -> assertEquals(state, child().get("state").asString(), child().toString()));
     }
 
     private static void awaitAssertion(ThrowingRunnable assertion) {

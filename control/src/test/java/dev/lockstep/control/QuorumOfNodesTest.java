@@ -25,7 +25,7 @@ class QuorumOfNodesTest extends DaemonFixture {
         write("e", 0, 3);
 
         assertEquals(3, read("e", 0));
-        assertEquals("offline", run("query-quorum", "{}").at("/2/state").asText());
+        assertEquals("offline", run("query-quorum", "{}").at("/2/state").asString());
         assertArrayEquals(filled(2), Files.readAllBytes(directory.resolve("other")));
     }
 

@@ -5,7 +5,6 @@ import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.Host;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Rounds;
@@ -31,6 +30,7 @@ import org.jspecify.annotations.Nullable;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.MethodSource;
+import tools.jackson.databind.JsonNode;
 
 /// Tests random sequences of snapshots, resizes and jobs on images of mixed formats. The guest must always read
 /// what it wrote, and qemu-img must find the same data in the files. `-Dlockstep.seed=N` sets the first seed;
@@ -294,8 +294,8 @@ class RandomJobsTest {
 
     private String status() throws Exception {
         JsonNode job = daemon.run("query-jobs", "{}").path(0);
-        assertEquals("", job.path("error").asText());
-        return job.path("status").asText();
+        assertEquals("", job.path("error").asString());
+        return job.path("status").asString();
     }
 
     private void reopen() throws Exception {

@@ -55,7 +55,7 @@ class RecordedNamesTest extends DaemonFixture {
     @ValueSource(strings = {"slice", "backing", "quorum", "filter", "nested"})
     void every_command_records_a_name_that_shows_the_same_data(String kind) throws Exception {
         addDisk(kind);
-        assertEquals(MARK, firstByte(node("disk").get("file").asText()));
+        assertEquals(MARK, firstByte(node("disk").get("file").asString()));
 
         run(
                 "drive-backup",
@@ -70,7 +70,7 @@ class RecordedNamesTest extends DaemonFixture {
                     "blockdev-snapshot-sync",
                     "{'node-name': '%s', 'snapshot-file': '@%s', 'snapshot-node-name': '%s'}"
                             .formatted(below, name, name));
-            assertEquals(directory + "/" + name, node(name).get("file").asText());
+            assertEquals(directory + "/" + name, node(name).get("file").asString());
             below = name;
         }
         assertEquals(MARK, firstByte(directory + "/d"));
@@ -95,7 +95,7 @@ class RecordedNamesTest extends DaemonFixture {
         run("blockdev-snapshot-sync", "{'node-name': 'disk', 'snapshot-file': '@a', 'snapshot-node-name': 'a'}");
         run("blockdev-del", "{'node-name': 'a'}");
         add("alone", "qcow2", "'backing': null, 'file': {'driver': 'file', 'filename': '@a'}");
-        assertEquals(0, firstByte(node("alone").get("file").asText()));
+        assertEquals(0, firstByte(node("alone").get("file").asString()));
     }
 
     @Test
@@ -114,9 +114,9 @@ class RecordedNamesTest extends DaemonFixture {
         run("blockdev-snapshot-sync", "{'node-name': 'base', 'snapshot-file': '@a', 'snapshot-node-name': 'a'}");
         String change = "{'device': 'a', 'image-node-name': 'a', 'backing-file': '%s'}";
         run("change-backing-file", change.formatted("other"));
-        assertTrue(node("a").get("file").asText().startsWith("json:"));
+        assertTrue(node("a").get("file").asString().startsWith("json:"));
         Files.move(directory.resolve("base"), directory.resolve("moved"));
         run("change-backing-file", change.formatted("moved"));
-        assertEquals(directory + "/a", node("a").get("file").asText());
+        assertEquals(directory + "/a", node("a").get("file").asString());
     }
 }

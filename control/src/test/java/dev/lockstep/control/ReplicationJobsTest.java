@@ -34,7 +34,7 @@ class ReplicationJobsTest extends DaemonFixture {
 
     private void failOver(String state) throws Exception {
         run("xen-set-replication", "{'enable': false, 'primary': false, 'failover': true}");
-        await().until(() -> run("query-replication", "{}").at("/0/state").asText(), state::equals);
+        await().until(() -> run("query-replication", "{}").at("/0/state").asString(), state::equals);
     }
 
     private int lastOfCopy() throws Exception {

@@ -72,7 +72,7 @@ class ReplicationPathTest extends DaemonFixture {
     }
 
     private String problem() throws Exception {
-        return run("query-xen-replication-status", "{}").path("desc").asText();
+        return run("query-xen-replication-status", "{}").path("desc").asString();
     }
 
     private boolean isRedundant() throws Exception {
@@ -109,14 +109,14 @@ class ReplicationPathTest extends DaemonFixture {
         link("top", "target");
         join("top");
         await().pollDelay(Duration.ZERO).until(this::isRedundant);
-        assertEquals("write-only", run("query-quorum", "{}").at("/1/state").asText());
+        assertEquals("write-only", run("query-quorum", "{}").at("/1/state").asString());
         assertTrue(run("quorum-status", "{}").at("/0/healthy").asBoolean());
 
         secondary.daemon.unexport("target");
         secondary.export("target", "top");
         write("top", 0, 1);
         await().until(() -> !run("quorum-status", "{}").at("/0/healthy").asBoolean());
-        assertEquals("write-only", run("query-quorum", "{}").at("/1/state").asText());
+        assertEquals("write-only", run("query-quorum", "{}").at("/1/state").asString());
     }
 
     @Test

@@ -3,7 +3,6 @@ package dev.lockstep.control;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.image.Drivers;
@@ -19,6 +18,7 @@ import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import tools.jackson.databind.JsonNode;
 
 /// Tests snapshots of disks that are in use, taken singly and in transactions.
 class SnapshotTest {
@@ -103,8 +103,8 @@ class SnapshotTest {
                                 + " {'type': 'blockdev-snapshot-sync', 'data': %s}]}")
                         .formatted(overlay("ea", "one"), overlay("ea", "two")));
         JsonNode image = daemon.run("query-block", "{}").get(0).at("/inserted/image");
-        assertTrue(image.get("backing-filename").asText().endsWith("/one"), image.toString());
-        assertTrue(image.at("/backing-image/backing-filename").asText().endsWith("/a.raw"));
+        assertTrue(image.get("backing-filename").asString().endsWith("/one"), image.toString());
+        assertTrue(image.at("/backing-image/backing-filename").asString().endsWith("/a.raw"));
     }
 
     @Test
@@ -116,7 +116,7 @@ class SnapshotTest {
                 "Snapshot with name 's' already exists on device 'ea'",
                 daemon.refusal("blockdev-snapshot-internal-sync", name));
         JsonNode deleted = daemon.run("blockdev-snapshot-delete-internal-sync", name);
-        assertEquals("1", deleted.get("id").asText());
+        assertEquals("1", deleted.get("id").asString());
         assertEquals(
                 "Snapshot with id 'null' and name 's' does not exist on device 'ea'",
                 daemon.refusal("blockdev-snapshot-delete-internal-sync", name));
@@ -145,7 +145,7 @@ class SnapshotTest {
         JsonNode _ = daemon.run("block_set_io_throttle", limits.formatted(1 << 29));
         assertEquals(nodes + 1, daemon.run("query-named-block-nodes", "{}").size());
         assertEquals(
-                "a", daemon.run("query-blockstats", "{}").at("/0/node-name").asText());
+                "a", daemon.run("query-blockstats", "{}").at("/0/node-name").asString());
         try (RemoteDevice client = daemon.connect("a")) {
             write(client, 5);
             JsonNode _ = daemon.run("blockdev-snapshot-sync", overlay("ea", "one"));

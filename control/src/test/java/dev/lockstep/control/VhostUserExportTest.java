@@ -7,7 +7,6 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.posix.Libc;
 import dev.lockstep.export.vhost.TestFrontEnd;
@@ -21,6 +20,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.parallel.ResourceLock;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
+import tools.jackson.databind.JsonNode;
 
 /// Tests the commands for vhost-user-blk exports.
 @ResourceLock(TestFrontEnd.SHARED_MEMORY)
@@ -46,7 +46,7 @@ final class VhostUserExportTest extends DaemonFixture {
             assertEquals(OK, guest.write(4096, 7));
             assertEquals(7, Files.readAllBytes(directory.resolve("disk"))[4096]);
             JsonNode listed = run("query-block-exports", "{}").get(0);
-            assertEquals("vhost-user-blk", listed.get("type").asText());
+            assertEquals("vhost-user-blk", listed.get("type").asString());
             assertEquals(
                     4096, run("query-blockstats", "{}").at("/0/stats/wr_bytes").asLong());
 

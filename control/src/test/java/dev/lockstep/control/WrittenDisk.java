@@ -3,7 +3,6 @@ package dev.lockstep.control;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.WriteFlag;
@@ -19,6 +18,7 @@ import java.util.concurrent.atomic.AtomicInteger;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.io.TempDir;
+import tools.jackson.databind.JsonNode;
 
 /// Test fixture: a daemon with a disk that a guest writes to, and a file of the same size.
 abstract class WrittenDisk {
@@ -116,7 +116,7 @@ abstract class WrittenDisk {
     List<String> statuses() {
         return daemon.events().stream()
                 .filter(event -> event.name().equals("JOB_STATUS_CHANGE"))
-                .map(event -> event.data().get("status").asText())
+                .map(event -> event.data().get("status").asString())
                 .toList();
     }
 

@@ -5,7 +5,6 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.WriteFlag;
@@ -36,6 +35,7 @@ import java.util.List;
 import org.junit.jupiter.api.AutoClose;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import tools.jackson.databind.JsonNode;
 
 class MetricsServerTest {
     @TempDir
@@ -134,9 +134,9 @@ class MetricsServerTest {
                 new DiskHealth.Exported("slow", export.root(), export.statistics(), Duration.ofHours(1)),
                 new DiskHealth.Exported("hung", export.root(), export.statistics(), Duration.ZERO));
         export.statistics().addPending(Operation.FLUSH, 1);
-        assertEquals(List.of("true", "false"), new DiskHealth().check(disks).findValuesAsText("healthy"));
+        assertEquals(List.of("true", "false"), new DiskHealth().check(disks).findValuesAsString("healthy"));
         export.statistics().addPending(Operation.FLUSH, -1);
-        assertEquals(List.of("true", "true"), new DiskHealth().check(disks).findValuesAsText("healthy"));
+        assertEquals(List.of("true", "true"), new DiskHealth().check(disks).findValuesAsString("healthy"));
     }
 
     @Test

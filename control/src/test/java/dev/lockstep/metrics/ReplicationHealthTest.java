@@ -134,7 +134,7 @@ class ReplicationHealthTest {
             var event = monitor.execute("query-recent-events", Json.object())
                     .findParents("redundant")
                     .getLast();
-            assertEquals(state + " false", event.path("state").asText() + " " + event.path("redundant"));
+            assertEquals(state + " false", event.path("state").asString() + " " + event.path("redundant"));
         });
         assertEquals(state, gauge("state").getLabels().get("state"));
         assertEquals(0, gauge("redundant").getValue());
@@ -224,7 +224,7 @@ class ReplicationHealthTest {
     private String problem() throws Exception {
         return monitor.execute("query-xen-replication-status", Json.object())
                 .path("desc")
-                .asText();
+                .asString();
     }
 
     @Test

@@ -6,7 +6,6 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
@@ -30,6 +29,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.api.parallel.Isolated;
+import tools.jackson.databind.JsonNode;
 
 /// It runs alone, because a process that another class starts has a copy of each listening socket for a moment, and
 /// because another class may be given a port that has just become free.
@@ -144,7 +144,7 @@ class QmpServerTest {
             for (String id : List.of("7", "\"a\"", "null", "[1,{\"b\":2}]", "1.5")) {
                 JsonNode reply = client.ask("{\"execute\":\"fail\",\"id\":%s}".formatted(id));
                 assertEquals(id, reply.get("id").toString());
-                assertEquals("DeviceNotFound", reply.at("/error/class").asText());
+                assertEquals("DeviceNotFound", reply.at("/error/class").asString());
             }
         }
     }
@@ -193,7 +193,7 @@ class QmpServerTest {
             assertTrue(client.refusal("\u0001").startsWith("GenericError: JSON parse"));
             client.send("{'open': [[[ 'no end");
             client.send(new byte[] {(byte) 0xff});
-            assertEquals("GenericError", client.next().at("/error/class").asText());
+            assertEquals("GenericError", client.next().at("/error/class").asString());
             assertEchoes(client);
         }
     }
@@ -246,7 +246,7 @@ class QmpServerTest {
                 JsonNode reply = client.next();
                 assertEquals(number, reply.get("id").asInt());
                 assertEquals(
-                        "\"}{[\u00e4\u20ac" + number, reply.at("/return/text").textValue());
+                        "\"}{[\u00e4\u20ac" + number, reply.at("/return/text").stringValue(null));
             }
         }
     }
@@ -261,7 +261,7 @@ class QmpServerTest {
             }
             slowMayEnd.countDown();
             assertEquals(1, slow.next().get("id").asInt());
-            assertEquals("b", slow.next().at("/return/text").asText());
+            assertEquals("b", slow.next().at("/return/text").asString());
         }
     }
 
@@ -396,7 +396,7 @@ class QmpServerTest {
             List<String> names = new ArrayList<>();
             client.ask("{'execute':'query-commands'}")
                     .get("return")
-                    .forEach(entry -> names.add(entry.get("name").asText()));
+                    .forEach(entry -> names.add(entry.get("name").asString()));
             assertEquals(
                     List.of(
                             "big",
@@ -414,7 +414,7 @@ class QmpServerTest {
                     "lockstep",
                     client.ask("{'execute':'query-version'}")
                             .at("/return/package")
-                            .asText());
+                            .asString());
         }
     }
 

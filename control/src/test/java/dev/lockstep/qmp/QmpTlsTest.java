@@ -70,7 +70,7 @@ class QmpTlsTest {
                     text,
                     client.execute("echo", Json.object().put("text", text), TIMEOUT)
                             .get("text")
-                            .asText());
+                            .asString());
         }
     }
 

@@ -2,8 +2,6 @@ package dev.lockstep.qmp;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.ObjectMapper;
 import dev.lockstep.nbd.Address;
 import java.io.BufferedReader;
 import java.io.IOException;
@@ -11,6 +9,8 @@ import java.nio.ByteBuffer;
 import java.nio.channels.Channels;
 import java.nio.channels.SocketChannel;
 import java.nio.charset.StandardCharsets;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.ObjectMapper;
 
 /// A low-level QMP client that writes arbitrary bytes and reads lines, so that tests can send invalid input.
 final class RawClient implements AutoCloseable {
@@ -56,7 +56,7 @@ final class RawClient implements AutoCloseable {
     /// Sends a text that is expected to fail, and returns the class and description of the error.
     String refusal(String text) throws IOException {
         JsonNode error = ask(text).path("error");
-        return error.path("class").asText() + ": " + error.path("desc").asText();
+        return error.path("class").asString() + ": " + error.path("desc").asString();
     }
 
     JsonNode next() throws IOException {

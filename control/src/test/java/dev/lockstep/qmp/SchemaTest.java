@@ -2,7 +2,6 @@ package dev.lockstep.qmp;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.control.Daemon;
 import dev.lockstep.qmp.ArgumentType.Choice;
 import dev.lockstep.qmp.ArgumentType.ListOf;
@@ -12,6 +11,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import org.junit.jupiter.api.Test;
+import tools.jackson.databind.JsonNode;
 
 /// Tests that each name in the reply to `query-qmp-schema` has one meaning.
 final class SchemaTest {
@@ -84,6 +84,6 @@ final class SchemaTest {
     }
 
     private static List<String> names(JsonNode schema) {
-        return schema.valueStream().map(entry -> entry.path("name").asText()).toList();
+        return schema.valueStream().map(entry -> entry.path("name").asString()).toList();
     }
 }

@@ -6,8 +6,6 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.TimeLimits;
 import dev.lockstep.qmp.Json;
 import java.net.URI;
@@ -25,6 +23,8 @@ import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.TimeUnit;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// One tab of headless Chromium, which a test operates through the DevTools protocol. Not thread-safe.
 public final class Browser implements AutoCloseable {
@@ -83,7 +83,7 @@ public final class Browser implements AutoCloseable {
             JsonNode target = call("Target.createTarget", Json.object().put("url", "about:blank"));
             session = call("Target.attachToTarget", ((ObjectNode) target).put("flatten", true))
                     .path("sessionId")
-                    .asText();
+                    .asString();
             call("Runtime.enable", Json.object());
             resize(HEIGHT);
         } catch (Exception e) {
@@ -127,7 +127,7 @@ public final class Browser implements AutoCloseable {
                 throw socket.isInputClosed() ? new AssertionError(message) : TimeLimits.exceeded(message);
             }
             JsonNode reply = Json.parse(text);
-            if (reply.path("method").asText().equals("Runtime.exceptionThrown")) {
+            if (reply.path("method").asString().equals("Runtime.exceptionThrown")) {
                 exceptions.add(reply.toString());
             } else if (reply.path("id").asInt() == lastId) {
                 assertFalse(reply.has("error") || reply.path("result").has("exceptionDetails"), reply::toString);
@@ -174,7 +174,7 @@ public final class Browser implements AutoCloseable {
     public List<String> texts(String selector) throws Exception {
         return evaluate("[...document.querySelectorAll(`%s`)].map(it => it.innerText ?? '')".formatted(selector))
                 .valueStream()
-                .map(it -> it.asText().replaceAll("\\s+", " ").strip())
+                .map(it -> it.asString().replaceAll("\\s+", " ").strip())
                 .toList();
     }
 
@@ -216,7 +216,7 @@ public final class Browser implements AutoCloseable {
     /// @param heightMax in pixels
     public void screenshot(Path file, int heightMax) throws Exception {
         resize(Math.min(heightMax, evaluate("document.body.offsetHeight").asInt()));
-        String data = call("Page.captureScreenshot", Json.object()).path("data").asText();
+        String data = call("Page.captureScreenshot", Json.object()).path("data").asString();
         Files.write(file, Base64.getDecoder().decode(data));
         resize(HEIGHT);
     }

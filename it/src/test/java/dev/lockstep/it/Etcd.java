@@ -2,7 +2,6 @@ package dev.lockstep.it;
 
 import static org.awaitility.Awaitility.await;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.Ports;
 import dev.lockstep.colo.arbiter.ArbiterOptions;
 import dev.lockstep.qmp.Json;
@@ -17,6 +16,7 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
+import tools.jackson.databind.JsonNode;
 
 /// A member of an etcd cluster on loopback, with its data in a given directory.
 public final class Etcd implements AutoCloseable {
@@ -151,8 +151,8 @@ public final class Etcd implements AutoCloseable {
                     JsonNode _ = client.call(
                             "kv/put",
                             Json.object()
-                                    .put("key", entry.path("key").asText())
-                                    .put("value", entry.path("value").asText()));
+                                    .put("key", entry.path("key").asString())
+                                    .put("value", entry.path("value").asString()));
                 }
             }
         }

@@ -2,8 +2,6 @@ package dev.lockstep.it;
 
 import static org.awaitility.Awaitility.await;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.ObjectMapper;
 import dev.lockstep.block.TimeLimits;
 import java.io.BufferedReader;
 import java.io.IOException;
@@ -19,6 +17,8 @@ import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.TimeUnit;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.ObjectMapper;
 
 /// One `lockstep` server process, started through the launcher, which it replaces under the same pid. Closing it
 /// kills the process.
@@ -139,11 +139,7 @@ public final class Lockstep implements AutoCloseable {
 
     /// Returns the output of `colo status --json` for a monitor.
     public static JsonNode status(String monitor) {
-        try {
-            return JSON.readTree(succeed("colo", "status", "--json", "--monitor", monitor));
-        } catch (IOException e) {
-            throw new UncheckedIOException(e);
-        }
+        return JSON.readTree(succeed("colo", "status", "--json", "--monitor", monitor));
     }
 
     /// The URI of the guest's export.

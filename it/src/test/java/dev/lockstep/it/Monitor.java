@@ -3,8 +3,6 @@ package dev.lockstep.it;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.fail;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.ObjectMapper;
 import java.io.BufferedReader;
 import java.io.EOFException;
 import java.io.IOException;
@@ -19,6 +17,8 @@ import java.nio.channels.SocketChannel;
 import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
 import java.util.List;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.ObjectMapper;
 
 /// A line-based QMP client that shares no code with Lockstep's.
 public final class Monitor implements AutoCloseable {
@@ -75,7 +75,7 @@ public final class Monitor implements AutoCloseable {
     }
 
     public boolean sawEvent(String name) {
-        return events.stream().anyMatch(event -> event.path("event").asText().equals(name));
+        return events.stream().anyMatch(event -> event.path("event").asString().equals(name));
     }
 
     /// Sends a command without waiting for its reply.

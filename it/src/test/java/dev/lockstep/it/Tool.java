@@ -1,6 +1,5 @@
 package dev.lockstep.it;
 
-import com.fasterxml.jackson.databind.ObjectMapper;
 import dev.lockstep.block.TimeLimits;
 import dev.lockstep.block.posix.Libc;
 import dev.lockstep.cli.Main;
@@ -19,6 +18,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.concurrent.ConcurrentLinkedDeque;
 import java.util.stream.Stream;
+import tools.jackson.databind.ObjectMapper;
 
 /// Runs short `lockstep` commands, such as `img` and `io`, in JVMs that are reused, because start-up is most of their
 /// cost. The static methods are thread-safe: each JVM runs one command at a time, and exits with the test JVM.

@@ -3,7 +3,6 @@ package dev.lockstep.it;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import java.io.UncheckedIOException;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -12,6 +11,7 @@ import java.util.List;
 import java.util.Set;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
+import tools.jackson.databind.JsonNode;
 
 /// A Linux guest whose `/dev/vda` is a vhost-user-blk device with one queue for each processor.
 public final class VhostGuest implements AutoCloseable {
@@ -90,8 +90,8 @@ public final class VhostGuest implements AutoCloseable {
                     .until(
                             () -> sender.execute("query-migrate", "{}"),
                             it -> Set.of("completed", "failed")
-                                    .contains(it.path("status").asText()));
-            assertEquals("completed", outcome.path("status").asText(), outcome::toString);
+                                    .contains(it.path("status").asString()));
+            assertEquals("completed", outcome.path("status").asString(), outcome::toString);
             await().atMost(TIMEOUT)
                     .until(() -> receiver.execute("query-status", "{}")
                             .path("running")

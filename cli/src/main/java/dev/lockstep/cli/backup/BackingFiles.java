@@ -1,6 +1,5 @@
 package dev.lockstep.cli.backup;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.qmp.ErrorClass;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpException;
@@ -11,6 +10,7 @@ import java.util.Objects;
 import java.util.Set;
 import java.util.UUID;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
 
 /// The backing files and the data file of a disk, which can change without a mark in its dirty bitmaps.
 ///
@@ -44,7 +44,7 @@ record BackingFiles(List<JsonNode> files, boolean hasJob, boolean isAssumed) {
             }
             // Earlier releases lack the command, so only the name of the first backing file is known.
             JsonNode name = server.nodes().getOrDefault(node, Json.object()).path("backing_file");
-            files = name.isTextual() ? List.of(Json.object().put("filename", name.asText())) : List.of();
+            files = name.isString() ? List.of(Json.object().put("filename", name.asString())) : List.of();
         }
         return new BackingFiles(files, hasJob, isAssumed);
     }
@@ -75,7 +75,7 @@ record BackingFiles(List<JsonNode> files, boolean hasJob, boolean isAssumed) {
 
     private List<JsonNode> backing() {
         return files.stream()
-                .filter(file -> !file.path("role").asText().equals("data-file"))
+                .filter(file -> !file.path("role").asString().equals("data-file"))
                 .toList();
     }
 
@@ -83,7 +83,7 @@ record BackingFiles(List<JsonNode> files, boolean hasJob, boolean isAssumed) {
         return files.stream()
                 .filter(file -> !isAssumed && !file.hasNonNull("version"))
                 .filter(file -> !(hasStayedOpen && file.path("own").asBoolean()))
-                .map(file -> file.path("filename").asText())
+                .map(file -> file.path("filename").asString())
                 .findFirst()
                 .orElse(null);
     }

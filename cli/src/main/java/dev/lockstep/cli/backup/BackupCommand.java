@@ -1,6 +1,5 @@
 package dev.lockstep.cli.backup;
 
-import com.fasterxml.jackson.databind.node.ArrayNode;
 import dev.lockstep.backup.Location;
 import dev.lockstep.backup.Manifest;
 import dev.lockstep.backup.Pruner;
@@ -22,6 +21,7 @@ import picocli.CommandLine.Command;
 import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Option;
 import picocli.CommandLine.Parameters;
+import tools.jackson.databind.node.ArrayNode;
 
 /// `lockstep backup` and its subcommands.
 @Command(

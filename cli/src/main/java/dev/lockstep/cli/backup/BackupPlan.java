@@ -1,12 +1,12 @@
 package dev.lockstep.cli.backup;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.backup.Manifest;
 import dev.lockstep.backup.Repository;
 import java.io.IOException;
 import java.util.ArrayList;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
 
 /// Whether a source is backed up in full or incrementally.
 ///
@@ -50,7 +50,7 @@ record BackupPlan(Source source, List<Base> bases, @Nullable String fullReason) 
             if (obstacle != null) {
                 return full(source, obstacle);
             }
-            String name = bitmap.path("name").asText();
+            String name = bitmap.path("name").asString();
             // A shrink within the last cluster leaves the end marker set, so that cluster is always copied.
             bases.add(new Base(
                     previous.file(),
@@ -69,7 +69,7 @@ record BackupPlan(Source source, List<Base> bases, @Nullable String fullReason) 
             return "the last backup of %s is incomplete".formatted(part.name());
         }
         JsonNode marker =
-                part.bitmaps().get(ServerObjects.endMarker(bitmap.path("name").asText()));
+                part.bitmaps().get(ServerObjects.endMarker(bitmap.path("name").asString()));
         if (bitmap.path("inconsistent").asBoolean()
                 || (marker != null && marker.path("inconsistent").asBoolean())) {
             return "the dirty bitmap of %s is inconsistent: the server crashed, or another program wrote to the disk"
@@ -78,13 +78,13 @@ record BackupPlan(Source source, List<Base> bases, @Nullable String fullReason) 
         if (!bitmap.path("recording").asBoolean()) {
             return "the dirty bitmap of %s is disabled".formatted(part.name());
         }
-        if (!bitmap.path("name").asText().endsWith(part.version())) {
+        if (!bitmap.path("name").asString().endsWith(part.version())) {
             return "the server has opened %s read-only, and another program may have changed it".formatted(part.name());
         }
         String changed = part.backing()
                 .obstacle(
                         part.name(),
-                        bitmap.path("name").asText(),
+                        bitmap.path("name").asString(),
                         part.bitmaps().keySet());
         if (changed != null) {
             return changed;

@@ -1,8 +1,5 @@
 package dev.lockstep.cli.backup;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ArrayNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.backup.BackupWriter;
 import dev.lockstep.backup.Interruption;
 import dev.lockstep.backup.Manifest;
@@ -31,6 +28,9 @@ import java.util.function.Consumer;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ArrayNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// Takes one backup of a server's disks.
 ///
@@ -92,7 +92,7 @@ final class BackupRun {
 
     /// Returns the status of the server's pair, or null if the server is not a node of a pair.
     static @Nullable JsonNode pairStatus(Server server) throws IOException, InterruptedException {
-        List<String> commands = server.query("query-commands").findValuesAsText("name");
+        List<String> commands = server.query("query-commands").findValuesAsString("name");
         if (!commands.contains("blockdev-backup")) {
             throw new IOException(
                     "this server cannot run backup jobs; use the monitor of `lockstep nbd`, `lockstep daemon` or a pair");
@@ -192,10 +192,10 @@ final class BackupRun {
         List<String> addresses = pair.has("members")
                 ? pair.path("members")
                         .valueStream()
-                        .filter(member -> member.path("role").asText().equals("secondary"))
-                        .map(member -> member.path("address").asText())
+                        .filter(member -> member.path("role").asString().equals("secondary"))
+                        .map(member -> member.path("address").asString())
                         .toList()
-                : List.of(pair.at("/peer/address").asText());
+                : List.of(pair.at("/peer/address").asString());
         List<Server> peers = new ArrayList<>();
         for (String address : addresses) {
             try {
@@ -239,7 +239,7 @@ final class BackupRun {
     }
 
     private static boolean isInSync(JsonNode before, JsonNode now) {
-        return now.path("state").asText().equals("running")
+        return now.path("state").asString().equals("running")
                 && now.path("inSync").asBoolean()
                 && now.path("generation").equals(before.path("generation"));
     }
@@ -262,7 +262,7 @@ final class BackupRun {
                 startJobs(actions);
                 boolean peerCovered = pair != null && isInSync(pair, server.query("colo-status"));
                 for (JsonNode job : awaitJobs(plans.size(), writer)) {
-                    Objects.requireNonNull(sources.get(job.path("id").asText()))
+                    Objects.requireNonNull(sources.get(job.path("id").asString()))
                             .parts()
                             .forEach(part -> lost.put(part, part.lostIn(job)));
                 }
@@ -413,7 +413,7 @@ final class BackupRun {
                     } catch (IOException e) {
                         throw failure(Failure.sentence(e));
                     }
-                    throw failure(job.path("error").asText());
+                    throw failure(job.path("error").asString());
                 }
             }
             if (jobs.size() != count) {
@@ -426,7 +426,7 @@ final class BackupRun {
                     .mapToLong(job -> job.path("total-progress").asLong())
                     .sum();
             boolean concluded =
-                    jobs.stream().allMatch(job -> job.path("status").asText().equals("concluded"));
+                    jobs.stream().allMatch(job -> job.path("status").asString().equals("concluded"));
             long percent = concluded ? 100 : Math.min(99, 100 * done / Math.max(1, total));
             if (percent != reported) {
                 reported = percent;

@@ -1,6 +1,5 @@
 package dev.lockstep.cli.backup;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.backup.Manifest;
 import dev.lockstep.backup.Repository;
 import dev.lockstep.block.text.Sizes;
@@ -18,6 +17,7 @@ import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Model.CommandSpec;
 import picocli.CommandLine.Option;
 import picocli.CommandLine.Spec;
+import tools.jackson.databind.JsonNode;
 
 /// `lockstep backup run`.
 @Command(
@@ -126,7 +126,7 @@ final class RunCommand extends RepositoryCommand.WithKey {
             if (skipSecondary
                     && !spec.commandLine().getParseResult().hasMatchedOption("--volume")
                     && pair != null
-                    && pair.path("role").asText().equals("secondary")) {
+                    && pair.path("role").asString().equals("secondary")) {
                 System.out.println("skipped: this node is the secondary");
                 return;
             }

@@ -1,7 +1,5 @@
 package dev.lockstep.cli.backup;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
@@ -10,6 +8,8 @@ import java.util.HashSet;
 import java.util.LinkedHashMap;
 import java.util.Map;
 import java.util.Set;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// The monitor of the server whose disks are backed up.
 interface Server extends AutoCloseable {
@@ -35,7 +35,7 @@ interface Server extends AutoCloseable {
     default Map<String, JsonNode> nodes() throws IOException, InterruptedException {
         Map<String, JsonNode> nodes = new LinkedHashMap<>();
         execute("query-named-block-nodes", Json.object().put("flat", true))
-                .forEach(node -> nodes.put(node.path("node-name").asText(), node));
+                .forEach(node -> nodes.put(node.path("node-name").asString(), node));
         return nodes;
     }
 
@@ -56,15 +56,15 @@ interface Server extends AutoCloseable {
         JsonNode graph = query("x-debug-query-block-graph");
         Map<JsonNode, String> names = new HashMap<>();
         for (JsonNode node : graph.path("nodes")) {
-            if (node.path("type").asText().equals("block-driver")) {
-                names.put(node.path("id"), node.path("name").asText());
+            if (node.path("type").asString().equals("block-driver")) {
+                names.put(node.path("id"), node.path("name").asString());
             }
         }
         for (boolean hasGrown = true; hasGrown; ) {
             hasGrown = false;
             for (JsonNode edge : graph.path("edges")) {
                 String parent = names.get(edge.path("parent"));
-                boolean isCopy = edge.path("name").asText().equals("target");
+                boolean isCopy = edge.path("name").asString().equals("target");
                 if (parent != null && !isCopy && found.contains(names.get(edge.path("child")))) {
                     hasGrown |= found.add(parent);
                 }
@@ -76,12 +76,12 @@ interface Server extends AutoCloseable {
     /// Returns whether the server's schema lists an argument of a command.
     default boolean accepts(String command, String argument) throws IOException, InterruptedException {
         Map<String, JsonNode> schema = new HashMap<>();
-        query("query-qmp-schema").forEach(entry -> schema.put(entry.path("name").asText(), entry));
+        query("query-qmp-schema").forEach(entry -> schema.put(entry.path("name").asString(), entry));
         String type =
-                schema.getOrDefault(command, Json.object()).path("arg-type").asText();
+                schema.getOrDefault(command, Json.object()).path("arg-type").asString();
         return schema.getOrDefault(type, Json.object())
                 .path("members")
-                .findValuesAsText("name")
+                .findValuesAsString("name")
                 .contains(argument);
     }
 }

@@ -1,7 +1,5 @@
 package dev.lockstep.cli.backup;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.backup.Manifest;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpException;
@@ -10,6 +8,8 @@ import java.util.List;
 import java.util.Map;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// The jobs, target nodes and dirty bitmaps that belong to one repository on one server.
 ///
@@ -45,7 +45,7 @@ record ServerObjects(Server server, String prefix) {
             if (server.nodes()
                     .getOrDefault(node, Json.object())
                     .path("dirty-bitmaps")
-                    .findValuesAsText("name")
+                    .findValuesAsString("name")
                     .contains(name)) {
                 server.execute("block-dirty-bitmap-remove", bitmap(node, name));
             }
@@ -97,7 +97,7 @@ record ServerObjects(Server server, String prefix) {
     List<JsonNode> jobs() throws IOException, InterruptedException {
         return server.query("query-jobs")
                 .valueStream()
-                .filter(job -> job.path("id").asText().startsWith(prefix))
+                .filter(job -> job.path("id").asString().startsWith(prefix))
                 .toList();
     }
 
@@ -105,8 +105,8 @@ record ServerObjects(Server server, String prefix) {
     void removeJobs() throws IOException, InterruptedException {
         for (List<JsonNode> jobs = jobs(); !jobs.isEmpty(); jobs = jobs()) {
             for (JsonNode job : jobs) {
-                ObjectNode id = Json.object().put("id", job.path("id").asText());
-                if (job.path("status").asText().equals("concluded")) {
+                ObjectNode id = Json.object().put("id", job.path("id").asString());
+                if (job.path("status").asString().equals("concluded")) {
                     server.execute("job-dismiss", id);
                 } else {
                     try {
@@ -133,7 +133,7 @@ record ServerObjects(Server server, String prefix) {
                 .toList();
         for (Map.Entry<String, JsonNode> node : server.nodes().entrySet()) {
             for (JsonNode bitmap : node.getValue().path("dirty-bitmaps")) {
-                String name = bitmap.path("name").asText();
+                String name = bitmap.path("name").asString();
                 boolean isReadOnly = node.getValue().path("ro").asBoolean()
                         && bitmap.path("persistent").asBoolean();
                 if (name.startsWith(prefix) && !used.contains(name.split(BackingFiles.MARKER, 2)[0]) && !isReadOnly) {

@@ -1,6 +1,5 @@
 package dev.lockstep.cli.backup;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.backup.Manifest;
 import dev.lockstep.block.Units;
 import dev.lockstep.block.file.FileVersion;
@@ -22,6 +21,7 @@ import java.util.Set;
 import java.util.TreeMap;
 import java.util.UUID;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
 
 /// A node that one backup job copies: a disk, or all disks of a pair in a row.
 ///
@@ -76,9 +76,9 @@ record Source(String node, long sizeBytes, List<Part> parts, boolean checksummed
     /// which store them and record writes in either role.
     static Source ofPair(Server server, JsonNode status, Map<String, JsonNode> nodes, boolean assumeUnchanged)
             throws IOException, InterruptedException {
-        String pair = status.path("name").asText();
-        String state = status.path("state").asText();
-        if (!status.path("role").asText().equals("primary")) {
+        String pair = status.path("name").asString();
+        String state = status.path("state").asString();
+        if (!status.path("role").asString().equals("primary")) {
             throw new IOException(
                     "cannot back up %s: this node is the secondary. Run the backup on the primary".formatted(pair));
         }
@@ -88,7 +88,7 @@ record Source(String node, long sizeBytes, List<Part> parts, boolean checksummed
         }
         List<Part> parts = new ArrayList<>();
         for (JsonNode disk : status.path("disks")) {
-            String name = disk.path("name").asText();
+            String name = disk.path("name").asString();
             String node = !name.equals(pair)
                     ? name
                     : nodes.containsKey(PairNodes.NAMESAKE) ? PairNodes.NAMESAKE : PairNodes.LOCAL;
@@ -98,7 +98,7 @@ record Source(String node, long sizeBytes, List<Part> parts, boolean checksummed
                     node.equals(PairNodes.LOCAL) ? "secondary-disk" : node,
                     disk.path("offsetBytes").asLong(),
                     disk.path("sizeBytes").asLong(),
-                    List.of("the pair " + status.path("pairId").asText(pair)),
+                    List.of("the pair " + status.path("pairId").asString(pair)),
                     /* version= */ "",
                     BackingFiles.of(server, node, false, assumeUnchanged),
                     bitmaps(nodes, node)));
@@ -113,7 +113,7 @@ record Source(String node, long sizeBytes, List<Part> parts, boolean checksummed
         Map<String, String> exported = new TreeMap<>();
         server.query("query-block-exports")
                 .forEach(export -> exported.put(
-                        export.path("id").asText(), export.path("node-name").asText()));
+                        export.path("id").asString(), export.path("node-name").asString()));
         Map<String, Source> byNode = new LinkedHashMap<>();
         for (String name : names.isEmpty() ? exported.keySet() : names) {
             String node = exported.containsKey(name) ? exported.get(name) : currentNode(server, name);
@@ -125,10 +125,10 @@ record Source(String node, long sizeBytes, List<Part> parts, boolean checksummed
             long size = size(nodes, node);
             String image = belowJob(server, nodes, name, node);
             List<String> identities = new ArrayList<>();
-            identities.add(location(nodes.get(node).path("file").asText(), server.address()));
+            identities.add(location(nodes.get(node).path("file").asString(), server.address()));
             for (JsonNode disk : queryIfKnown(server, "query-disk-switches")) {
-                if (disk.path("node-name").asText().equals(image) && disk.has("start-image")) {
-                    identities.add(location(disk.path("start-image").asText(), server.address()));
+                if (disk.path("node-name").asString().equals(image) && disk.has("start-image")) {
+                    identities.add(location(disk.path("start-image").asString(), server.address()));
                 }
             }
             String version = nodes.get(node).path("ro").asBoolean() ? version(nodes.get(node), server.address()) : "";
@@ -145,9 +145,9 @@ record Source(String node, long sizeBytes, List<Part> parts, boolean checksummed
     /// Returns the [Part#version] of a read-only node. It is random unless the node is a whole raw file on this host.
     private static String version(JsonNode node, Address monitor) {
         try {
-            Path file = Path.of(node.path("file").asText());
+            Path file = Path.of(node.path("file").asString());
             if (monitor instanceof Address.Unix
-                    && Set.of("raw", "file").contains(node.path("drv").asText())
+                    && Set.of("raw", "file").contains(node.path("drv").asString())
                     && file.isAbsolute()
                     && Math.abs(Files.size(file)
                                     - node.at("/image/virtual-size").asLong())
@@ -166,17 +166,17 @@ record Source(String node, long sizeBytes, List<Part> parts, boolean checksummed
     /// Returns the node that has an export's bitmaps. The filter of a `lockstep disk` job has none, and does not last.
     private static String belowJob(Server server, Map<String, JsonNode> nodes, String export, String node)
             throws IOException, InterruptedException {
-        String driver = nodes.getOrDefault(node, Json.object()).path("drv").asText();
+        String driver = nodes.getOrDefault(node, Json.object()).path("drv").asString();
         if (Set.of("mirror_top", "copy-on-read").contains(driver)
                 && bitmaps(nodes, node).isEmpty()) {
             for (JsonNode disk : queryIfKnown(server, "query-disks")) {
                 if (disk.at("/operation/running").asBoolean()
                         && disk.path("size").asLong()
-                                == size(nodes, disk.at("/chain/0/node-name").asText())
+                                == size(nodes, disk.at("/chain/0/node-name").asString())
                         && disk.path("exports")
                                 .valueStream()
-                                .anyMatch(it -> it.asText().equals(export))) {
-                    return disk.at("/chain/0/node-name").asText();
+                                .anyMatch(it -> it.asString().equals(export))) {
+                    return disk.at("/chain/0/node-name").asString();
                 }
             }
         }
@@ -195,9 +195,9 @@ record Source(String node, long sizeBytes, List<Part> parts, boolean checksummed
     /// A node of the server's start command stands for its disk, which may have switched to another node.
     private static String currentNode(Server server, String node) throws IOException, InterruptedException {
         for (JsonNode disk : queryIfKnown(server, "query-disk-switches")) {
-            if (disk.path("start-node").asText().equals(node)
-                    && !disk.path("node-name").asText().isEmpty()) {
-                return disk.path("node-name").asText();
+            if (disk.path("start-node").asString().equals(node)
+                    && !disk.path("node-name").asString().isEmpty()) {
+                return disk.path("node-name").asString();
             }
         }
         return node;
@@ -219,7 +219,7 @@ record Source(String node, long sizeBytes, List<Part> parts, boolean checksummed
         Map<String, JsonNode> bitmaps = new TreeMap<>();
         nodes.getOrDefault(node, Json.object())
                 .path("dirty-bitmaps")
-                .forEach(bitmap -> bitmaps.put(bitmap.path("name").asText(), bitmap));
+                .forEach(bitmap -> bitmaps.put(bitmap.path("name").asString(), bitmap));
         return bitmaps;
     }
 

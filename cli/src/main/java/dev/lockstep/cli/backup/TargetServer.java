@@ -1,6 +1,5 @@
 package dev.lockstep.cli.backup;
 
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.concat.Concatenation;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.NullDevice;
@@ -23,6 +22,7 @@ import java.util.Map;
 import java.util.Objects;
 import java.util.UUID;
 import java.util.concurrent.ConcurrentHashMap;
+import tools.jackson.databind.node.ObjectNode;
 
 /// Serves the new images to the server's backup jobs over NBD.
 ///

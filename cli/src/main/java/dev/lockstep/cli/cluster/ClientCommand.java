@@ -1,6 +1,5 @@
 package dev.lockstep.cli.cluster;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.cli.common.ClusterOption;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.ClusterStatus;
@@ -14,6 +13,7 @@ import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Model.CommandSpec;
 import picocli.CommandLine.Option;
 import picocli.CommandLine.Spec;
+import tools.jackson.databind.JsonNode;
 
 /// A command that calls the service of a host.
 abstract class ClientCommand implements Callable<Integer> {

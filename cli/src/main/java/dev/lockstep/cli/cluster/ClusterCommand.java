@@ -1,6 +1,5 @@
 package dev.lockstep.cli.cluster;
 
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.text.Sizes;
 import dev.lockstep.cli.common.ClusterOption;
 import dev.lockstep.cli.common.CommandGroup;
@@ -31,6 +30,7 @@ import picocli.CommandLine.Command;
 import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Option;
 import picocli.CommandLine.Parameters;
+import tools.jackson.databind.node.ObjectNode;
 
 /// `lockstep cluster`, and its commands for status and maintenance.
 @Command(

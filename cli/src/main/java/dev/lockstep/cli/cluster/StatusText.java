@@ -1,6 +1,5 @@
 package dev.lockstep.cli.cluster;
 
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.Units;
 import dev.lockstep.block.text.Sizes;
 import dev.lockstep.cli.common.AnswerTable;
@@ -22,6 +21,7 @@ import java.util.Optional;
 import java.util.function.Function;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
+import tools.jackson.databind.node.ObjectNode;
 
 /// Formats the status of a cluster for a terminal.
 ///

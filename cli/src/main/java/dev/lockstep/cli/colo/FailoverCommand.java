@@ -1,7 +1,5 @@
 package dev.lockstep.cli.colo;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.cli.common.Failure;
 import dev.lockstep.cli.common.MonitorOption;
 import dev.lockstep.colo.machine.FailoverTo;
@@ -15,6 +13,8 @@ import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Model.CommandSpec;
 import picocli.CommandLine.Option;
 import picocli.CommandLine.Spec;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// `lockstep colo failover`.
 @Command(
@@ -76,7 +76,8 @@ final class FailoverCommand implements Callable<Integer> {
                     + (status.has("members") ? "the other members" : "the peer"));
             return 0;
         }
-        boolean latest = to == FailoverTo.LATEST || outcome.path("to").asText().equals("latest");
+        boolean latest =
+                to == FailoverTo.LATEST || outcome.path("to").asString().equals("latest");
         long dropped = outcome.path("droppedBytes").asLong();
         System.out.printf(
                 "failed over to the %s%s%n",

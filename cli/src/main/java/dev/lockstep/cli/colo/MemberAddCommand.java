@@ -1,6 +1,5 @@
 package dev.lockstep.cli.colo;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.cli.common.MemberArgument;
 import dev.lockstep.cli.common.MonitorOption;
 import dev.lockstep.cli.common.ServerConfig;
@@ -17,6 +16,7 @@ import java.util.concurrent.Callable;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Parameters;
+import tools.jackson.databind.JsonNode;
 
 /// `lockstep colo member add`.
 @Command(
@@ -52,15 +52,15 @@ final class MemberAddCommand implements Callable<Integer> {
         try (PrimaryMonitor primary = PrimaryMonitor.connect(monitor)) {
             JsonNode before = primary.status();
             Member added = parse(before);
-            boolean isKnown = before.path("members").findValuesAsText("name").contains(added.name());
+            boolean isKnown = before.path("members").findValuesAsString("name").contains(added.name());
             JsonNode _ = primary.execute("colo-member-add", Json.of(added));
             lines.addFirst("# Options of `lockstep colo node` on %s.".formatted(added.name()));
             lines.add("node = " + added.name());
             for (JsonNode each : primary.execute("colo-status", Json.object()).path("members")) {
                 Member listed = new Member(
-                        each.path("name").asText(),
-                        each.path("listen").asText(),
-                        each.path("address").asText());
+                        each.path("name").asString(),
+                        each.path("listen").asString(),
+                        each.path("address").asString());
                 lines.add(InitCommand.line("member", MemberArgument.format(listed)));
             }
             lines.forEach(System.out::println);
@@ -75,8 +75,8 @@ final class MemberAddCommand implements Callable<Integer> {
     }
 
     private Member parse(JsonNode status) {
-        int port = status.path("listen").isTextual()
-                        && NbdUri.parse(status.path("listen").asText()).address() instanceof Address.Tcp tcp
+        int port = status.path("listen").isString()
+                        && NbdUri.parse(status.path("listen").asString()).address() instanceof Address.Tcp tcp
                 ? tcp.port()
                 : MemberArgument.DEFAULT_PORT;
         return UsageError.checked(() -> MemberArgument.parse(member, port));

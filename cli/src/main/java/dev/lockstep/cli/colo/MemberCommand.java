@@ -1,7 +1,5 @@
 package dev.lockstep.cli.colo;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ArrayNode;
 import dev.lockstep.cli.common.AnswerTable;
 import dev.lockstep.cli.common.CommandGroup;
 import dev.lockstep.cli.common.MonitorOption;
@@ -12,6 +10,8 @@ import picocli.CommandLine.Command;
 import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Option;
 import picocli.CommandLine.Parameters;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ArrayNode;
 
 /// `lockstep colo member`.
 @Command(
@@ -55,15 +55,15 @@ final class MemberCommand extends CommandGroup {
             for (JsonNode member : members) {
                 boolean isSelf = member.has("name") && member.get("name").equals(status.get("node"));
                 rows.addObject()
-                        .put("MEMBER", member.path("name").asText("-"))
-                        .put("ROLE", member.path("role").asText())
-                        .put("STATE", member.path("state").asText())
+                        .put("MEMBER", member.path("name").asString("-"))
+                        .put("ROLE", member.path("role").asString())
+                        .put("STATE", member.path("state").asString())
                         .put(
                                 "PROMOTABLE",
                                 member.has("promotable")
                                         ? member.path("promotable").asBoolean() ? "yes" : "no"
                                         : "-")
-                        .put("MONITOR", member.path("address").asText() + (isSelf ? " (this node)" : ""));
+                        .put("MONITOR", member.path("address").asString() + (isSelf ? " (this node)" : ""));
             }
             System.out.println(json ? Json.text(members) : AnswerTable.of(rows));
             return 0;
@@ -74,8 +74,8 @@ final class MemberCommand extends CommandGroup {
             if (!status.has("peer")) {
                 throw new IOException("cannot list the members: this host has no copy; run the command on a member");
             }
-            boolean isPrimary = status.path("role").asText().equals("primary");
-            String secondary = switch (status.path("state").asText()) {
+            boolean isPrimary = status.path("role").asString().equals("primary");
+            String secondary = switch (status.path("state").asString()) {
                 case "running" -> "in-sync";
                 case "syncing" -> "syncing";
                 default -> "disconnected";
@@ -83,14 +83,14 @@ final class MemberCommand extends CommandGroup {
             boolean connected = status.at("/peer/connected").asBoolean();
             ArrayNode nodes = Json.array();
             nodes.addObject()
-                    .put("role", status.path("role").asText())
+                    .put("role", status.path("role").asString())
                     .put("state", isPrimary ? "in-sync" : secondary)
-                    .put("address", status.path("monitor").asText());
+                    .put("address", status.path("monitor").asString());
             if (status.path("peer").isObject()) {
                 nodes.addObject()
                         .put("role", !connected ? "unknown" : isPrimary ? "secondary" : "primary")
                         .put("state", connected && !isPrimary ? "in-sync" : secondary)
-                        .put("address", status.at("/peer/address").asText());
+                        .put("address", status.at("/peer/address").asString());
             }
             return nodes;
         }

@@ -1,7 +1,5 @@
 package dev.lockstep.cli.colo;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ArrayNode;
 import dev.lockstep.cli.common.AnswerTable;
 import dev.lockstep.cli.common.Failure;
 import dev.lockstep.cli.common.MonitorOption;
@@ -15,6 +13,8 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Objects;
 import java.util.stream.Collectors;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ArrayNode;
 
 /// `lockstep colo status` without arguments: the status of every pair configured on this host.
 final class PairList {
@@ -61,8 +61,8 @@ final class PairList {
     private static String otherMembers(JsonNode status) {
         return status.path("members")
                 .valueStream()
-                .map(member -> member.path("name").asText())
-                .filter(name -> !name.equals(status.path("node").asText()))
+                .map(member -> member.path("name").asString())
+                .filter(name -> !name.equals(status.path("node").asString()))
                 .collect(Collectors.joining(","));
     }
 
@@ -71,24 +71,24 @@ final class PairList {
         ArrayNode rows = Json.array();
         StringBuilder notes = new StringBuilder();
         for (JsonNode pair : pairs) {
-            String name = pair.path("name").asText();
+            String name = pair.path("name").asString();
             rows.addObject()
                     .put("PAIR", name)
-                    .put("ROLE", pair.path("role").asText("-"))
-                    .put("STATE", pair.path("state").asText())
-                    .put("DISK", pair.path("disk").asText("-"))
-                    .put("CONNECTION", pair.path("connection").asText("-"))
+                    .put("ROLE", pair.path("role").asString("-"))
+                    .put("STATE", pair.path("state").asString())
+                    .put("DISK", pair.path("disk").asString("-"))
+                    .put("CONNECTION", pair.path("connection").asString("-"))
                     .put(
                             "PEER",
                             pair.has("members")
                                     ? otherMembers(pair)
-                                    : pair.path("peer").path("address").asText("-"));
+                                    : pair.path("peer").path("address").asString("-"));
             for (String key : List.of("error", "advice")) {
-                if (pair.path(key).isTextual()) {
+                if (pair.path(key).isString()) {
                     notes.append('\n')
                             .append(name)
                             .append(": ")
-                            .append(pair.path(key).asText());
+                            .append(pair.path(key).asString());
                 }
             }
         }

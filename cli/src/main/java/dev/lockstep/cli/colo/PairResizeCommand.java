@@ -1,6 +1,5 @@
 package dev.lockstep.cli.colo;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.cli.common.Converters;
 import dev.lockstep.cli.common.MonitorOption;
 import dev.lockstep.colo.machine.State;
@@ -12,6 +11,7 @@ import picocli.CommandLine.Command;
 import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Option;
 import picocli.CommandLine.Parameters;
+import tools.jackson.databind.JsonNode;
 
 /// `lockstep colo resize`.
 @Command(
@@ -42,7 +42,7 @@ final class PairResizeCommand implements Callable<Integer> {
     @Override
     public Integer call() throws IOException, InterruptedException {
         JsonNode status = primaryStatus();
-        if (!status.path("role").asText().equals("primary")) {
+        if (!status.path("role").asString().equals("primary")) {
             throw new IOException("cannot resize: this node is the secondary; run the command on the primary");
         }
         long before = grow(0);
@@ -53,7 +53,7 @@ final class PairResizeCommand implements Callable<Integer> {
         JsonNode _ = RunningPair.await("lockstep colo resize", this::grown);
         System.out.printf(
                 "%s: %s disks have %d bytes%n",
-                status.path("name").asText(), status.has("members") ? "all" : "both", size.count());
+                status.path("name").asString(), status.has("members") ? "all" : "both", size.count());
         return 0;
     }
 
@@ -62,8 +62,8 @@ final class PairResizeCommand implements Callable<Integer> {
         try {
             JsonNode status = primaryStatus();
             // A restarted primary is a secondary at first, and would take the request for that of its peer.
-            if (!status.path("role").asText().equals("primary")
-                    && !status.path("state").asText().equals(State.RUNNING.label())) {
+            if (!status.path("role").asString().equals("primary")
+                    && !status.path("state").asString().equals(State.RUNNING.label())) {
                 return Json.object();
             }
             return grow(size.count()) < size.count() ? Json.object() : monitor.execute("colo-status", Json.object());

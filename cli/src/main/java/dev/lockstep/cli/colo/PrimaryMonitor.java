@@ -1,12 +1,12 @@
 package dev.lockstep.cli.colo;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.cli.common.MonitorOption;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpClient;
 import java.io.IOException;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// A connection to the node that carries out a command for the whole volume.
 ///
@@ -17,26 +17,26 @@ record PrimaryMonitor(QmpClient client, JsonNode status) implements AutoCloseabl
     static PrimaryMonitor connect(MonitorOption monitor) throws IOException, InterruptedException {
         PrimaryMonitor selected = open(monitor.connect());
         JsonNode status = selected.status();
-        if (!status.has("members") || status.path("role").asText().equals("primary")) {
+        if (!status.has("members") || status.path("role").asString().equals("primary")) {
             return selected;
         }
         selected.close();
-        String name = status.path("name").asText();
+        String name = status.path("name").asString();
         JsonNode primary = status.path("members")
                 .valueStream()
-                .filter(member -> member.path("role").asText().equals("primary"))
+                .filter(member -> member.path("role").asString().equals("primary"))
                 .findFirst()
                 .orElseThrow(() ->
                         new IOException("%s has no primary; `lockstep colo status` shows the cause".formatted(name)));
         try {
             return open(monitor.connect(
-                    Address.parse(primary.path("address").asText()),
+                    Address.parse(primary.path("address").asString()),
                     MonitorOption.CONNECT_TIMEOUT,
                     new QmpClient.Listener() {}));
         } catch (IOException | IllegalArgumentException e) {
             throw new IOException(
                     "cannot reach %s, the primary of %s: %s; run the command there"
-                            .formatted(primary.path("name").asText(), name, e.getMessage()),
+                            .formatted(primary.path("name").asString(), name, e.getMessage()),
                     e);
         }
     }
@@ -57,7 +57,7 @@ record PrimaryMonitor(QmpClient client, JsonNode status) implements AutoCloseabl
 
     /// Returns the volume's name.
     String name() {
-        return status.path("name").asText();
+        return status.path("name").asString();
     }
 
     boolean hasMembers() {

@@ -1,7 +1,5 @@
 package dev.lockstep.cli.colo;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.cli.common.Converters.Bytes;
 import dev.lockstep.cli.common.MonitorOption;
 import dev.lockstep.cli.common.UsageError;
@@ -19,6 +17,8 @@ import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Model.CommandSpec;
 import picocli.CommandLine.Option;
 import picocli.CommandLine.Spec;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// `lockstep colo resync`.
 @Command(
@@ -137,7 +137,7 @@ final class ResyncCommand implements Callable<Integer> {
                         : "the resync rate is limited to %d bytes per second".formatted(bytesPerSecond));
         return client.execute("colo-status", Json.object(), MonitorOption.ANSWER_TIMEOUT)
                 .path("state")
-                .asText();
+                .asString();
     }
 
     /// Waits until the copy has begun or, with `--wait`, is complete.
@@ -148,13 +148,13 @@ final class ResyncCommand implements Callable<Integer> {
         SyncReport report = new SyncReport(spec.qualifiedName());
         while (true) {
             JsonNode status = client.execute("colo-status", Json.object(), MonitorOption.ANSWER_TIMEOUT);
-            String state = status.path("state").asText();
+            String state = status.path("state").asString();
             if (state.equals(State.RUNNING.label())) {
                 return true;
             }
             if (!state.equals(State.SYNCING.label())) {
                 throw new IOException("the resync failed: %s; fix the cause and run the command again"
-                        .formatted(status.path("error").asText(state)));
+                        .formatted(status.path("error").asString(state)));
             }
             long copied = status.path("sync").path("copiedBytes").asLong();
             if (wait && copied > 0) {

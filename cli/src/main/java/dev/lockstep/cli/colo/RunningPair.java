@@ -1,10 +1,10 @@
 package dev.lockstep.cli.colo;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.colo.machine.State;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.concurrent.locks.LockSupport;
+import tools.jackson.databind.JsonNode;
 
 /// Waits until a pair is running: without limit during a resync, and otherwise for one minute.
 final class RunningPair {
@@ -27,7 +27,7 @@ final class RunningPair {
         long since = System.nanoTime();
         while (true) {
             JsonNode status = node.get();
-            String state = status.path("state").asText();
+            String state = status.path("state").asString();
             if (state.equals(State.RUNNING.label())) {
                 return status;
             }
@@ -38,7 +38,7 @@ final class RunningPair {
                 since = System.nanoTime();
             } else if (System.nanoTime() - since >= TIMEOUT.toNanos()) {
                 throw new IOException("the pair is not running after one minute; "
-                        + status.path("advice").asText("`lockstep colo status` shows the cause"));
+                        + status.path("advice").asString("`lockstep colo status` shows the cause"));
             }
             LockSupport.parkNanos(POLL_NANOS);
         }

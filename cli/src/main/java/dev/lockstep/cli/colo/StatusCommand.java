@@ -1,7 +1,5 @@
 package dev.lockstep.cli.colo;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ArrayNode;
 import dev.lockstep.cli.common.MonitorOption;
 import dev.lockstep.cli.common.ServerConfig;
 import dev.lockstep.colo.machine.State;
@@ -14,6 +12,8 @@ import java.util.concurrent.Callable;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Option;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ArrayNode;
 
 /// `lockstep colo status`.
 @Command(
@@ -70,39 +70,39 @@ final class StatusCommand implements Callable<Integer> {
 
     static String formatText(JsonNode status) {
         StringBuilder text = new StringBuilder();
-        String state = status.path("state").asText();
-        if (status.path("role").asText().equals("client")) {
+        String state = status.path("state").asString();
+        if (status.path("role").asString().equals("client")) {
             text.append("%s: attached without a disk, %s%n"
-                    .formatted(status.path("name").asText(), state));
-            line(text, "primary", status.path("primary").asText("none"));
+                    .formatted(status.path("name").asString(), state));
+            line(text, "primary", status.path("primary").asString("none"));
             clients(text, status);
             return text.toString().stripTrailing();
         }
         text.append("%s: %s, %s: it %s%n"
-                .formatted(status.path("name").asText(), status.path("role").asText(), state, sentence(status)));
+                .formatted(status.path("name").asString(), status.path("role").asString(), state, sentence(status)));
         for (String key : List.of("mode", "disk", "arbiter")) {
-            if (status.path(key).isTextual()) {
+            if (status.path(key).isString()) {
                 line(
                         text,
                         key.equals("disk") ? "disk state" : key,
-                        status.path(key).asText());
+                        status.path(key).asString());
             }
         }
-        line(text, "epoch", status.path("epoch").asText());
-        line(text, "generation", status.path("generation").asText("none"));
+        line(text, "epoch", status.path("epoch").asString());
+        line(text, "generation", status.path("generation").asString("none"));
         line(text, "in sync", inSync(status));
         if (status.path("outOfSyncBytes").asLong() > 0) {
             line(text, "out of sync", status.path("outOfSyncBytes").asLong() + " bytes");
         }
-        if (status.path("role").asText().equals("secondary")
-                && status.path("buffers").isTextual()) {
+        if (status.path("role").asString().equals("secondary")
+                && status.path("buffers").isString()) {
             line(
                     text,
                     "buffered",
                     "%d bytes (%s), of which a failover to the checkpoint drops %d of the primary's"
                             .formatted(
                                     status.path("bufferedBytes").asLong(),
-                                    status.path("buffers").asText(),
+                                    status.path("buffers").asString(),
                                     status.path("droppedBytes").asLong()));
         }
         JsonNode use = status.path("bufferUse");
@@ -145,25 +145,25 @@ final class StatusCommand implements Callable<Integer> {
         JsonNode hook = status.path("hook");
         if (hook.isObject()) {
             String error =
-                    hook.path("error").isTextual() ? ": " + hook.path("error").asText() : "";
+                    hook.path("error").isString() ? ": " + hook.path("error").asString() : "";
             line(
                     text,
                     "hook",
-                    hook.path("name").asText() + " " + hook.path("result").asText() + error);
+                    hook.path("name").asString() + " " + hook.path("result").asString() + error);
         }
-        if (status.path("error").isTextual()) {
-            line(text, "error", status.path("error").asText());
+        if (status.path("error").isString()) {
+            line(text, "error", status.path("error").asString());
         }
-        if (status.path("advice").isTextual()) {
-            line(text, "to do", status.path("advice").asText());
+        if (status.path("advice").isString()) {
+            line(text, "to do", status.path("advice").asString());
         }
         boolean several = status.path("disks").size() > 1;
         if (several) {
             status.path("disks").forEach(disk -> line(text, "disk", disk(disk)));
         }
         for (String address : List.of(several ? "" : "export", "listen", "monitor")) {
-            if (status.path(address).isTextual()) {
-                line(text, address, status.path(address).asText());
+            if (status.path(address).isString()) {
+                line(text, address, status.path(address).asString());
             }
         }
         return text.toString().stripTrailing();
@@ -181,32 +181,32 @@ final class StatusCommand implements Callable<Integer> {
         if (!status.path("inSync").asBoolean()) {
             return "no";
         }
-        return status.path("state").asText().equals(State.RUNNING.label())
+        return status.path("state").asString().equals(State.RUNNING.label())
                 ? "yes"
                 : "at the last clean stop; unknown until the peer connects";
     }
 
     private static void members(StringBuilder text, JsonNode status) {
         for (JsonNode member : status.path("members")) {
-            String name = member.path("name").asText();
-            List<String> facts = new ArrayList<>(List.of(member.path("role").asText()));
-            if (!member.path("state").asText().equals("unknown")) {
-                facts.add(member.path("state").asText());
+            String name = member.path("name").asString();
+            List<String> facts = new ArrayList<>(List.of(member.path("role").asString()));
+            if (!member.path("state").asString().equals("unknown")) {
+                facts.add(member.path("state").asString());
             }
             if (member.path("sync").isObject()) {
                 facts.add("copied " + SyncReport.text(member.path("sync")));
             }
             facts.add(
-                    name.equals(status.path("node").asText())
+                    name.equals(status.path("node").asString())
                             ? "this node"
-                            : member.path("address").asText());
-            String error = member.path("error").isTextual()
-                    ? " (%s)".formatted(member.path("error").asText())
+                            : member.path("address").asString());
+            String error = member.path("error").isString()
+                    ? " (%s)".formatted(member.path("error").asString())
                     : "";
             line(text, "member", name + ": " + String.join(", ", facts) + error);
         }
-        if (status.path("holdReason").isTextual()) {
-            line(text, "writes", "wait for " + status.path("holdReason").asText());
+        if (status.path("holdReason").isString()) {
+            line(text, "writes", "wait for " + status.path("holdReason").asString());
         }
     }
 
@@ -261,8 +261,8 @@ final class StatusCommand implements Callable<Integer> {
                                     clients.path("connections").asInt(),
                                     clients.path("owner").asBoolean() ? "; this host may write" : ""));
         }
-        if (clients.path("waitingFor").isTextual()) {
-            line(text, "requests", "wait for " + clients.path("waitingFor").asText());
+        if (clients.path("waitingFor").isString()) {
+            line(text, "requests", "wait for " + clients.path("waitingFor").asString());
         }
     }
 
@@ -271,7 +271,8 @@ final class StatusCommand implements Callable<Integer> {
     }
 
     private static boolean isNew(JsonNode status) {
-        return !status.hasNonNull("generation") && status.path("state").asText().equals(State.WAITING.label());
+        return !status.hasNonNull("generation")
+                && status.path("state").asString().equals(State.WAITING.label());
     }
 
     private static String peer(JsonNode peer, boolean isNew) {
@@ -281,7 +282,7 @@ final class StatusCommand implements Callable<Integer> {
         JsonNode lastHeardMs = peer.path("lastHeardMs");
         return "%s, %s, %s"
                 .formatted(
-                        peer.path("address").asText(),
+                        peer.path("address").asString(),
                         peer.path("connected").asBoolean() ? "connected" : isNew ? "not paired yet" : "not connected",
                         lastHeardMs.isNumber() ? "last heard " + lastHeardMs.asLong() + " ms ago" : "never heard");
     }
@@ -294,21 +295,21 @@ final class StatusCommand implements Callable<Integer> {
                 .formatted(
                         policy.path("silentMs").asLong(),
                         policy.path("unansweredMs").asLong(),
-                        policy.path("writes").asText().equals("continue") ? alone : "then wait for the peer");
+                        policy.path("writes").asString().equals("continue") ? alone : "then wait for the peer");
     }
 
     private static String disk(JsonNode disk) {
         return "%s, %d bytes of %s"
                 .formatted(
-                        disk.path("export").asText(),
+                        disk.path("export").asString(),
                         disk.path("sizeBytes").asLong(),
-                        disk.path("file").asText());
+                        disk.path("file").asString());
     }
 
     private static String sentence(JsonNode status) {
-        String label = status.path("state").asText();
+        String label = status.path("state").asString();
         if (status.has("members")
-                && status.path("role").asText().equals("primary")
+                && status.path("role").asString().equals("primary")
                 && !label.equals(State.FAILED.label())) {
             int copies = status.path("inSyncReplicas").asInt();
             return status.path("holdsWrites").asBoolean()
@@ -326,14 +327,14 @@ final class StatusCommand implements Callable<Integer> {
             return "holds every acknowledged write";
         }
         if (label.equals(State.DEGRADED.label())) {
-            return status.path("role").asText().equals("secondary")
+            return status.path("role").asString().equals("secondary")
                     ? "has lost its primary"
                     : status.path("holdsWrites").asBoolean()
                             ? "has lost its peer and is holding writes"
                             : "is serving without a replica";
         }
         if (label.equals(State.SYNCING.label())) {
-            return status.path("role").asText().equals("secondary")
+            return status.path("role").asString().equals("secondary")
                     ? "is receiving the primary's data"
                     : "is copying its data to the secondary";
         }

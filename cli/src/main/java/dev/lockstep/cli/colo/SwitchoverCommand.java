@@ -1,6 +1,5 @@
 package dev.lockstep.cli.colo;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.cli.common.MonitorOption;
 import dev.lockstep.cli.common.ServerConfig;
 import dev.lockstep.colo.machine.Member;
@@ -14,6 +13,7 @@ import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Option;
+import tools.jackson.databind.JsonNode;
 
 /// `lockstep colo switchover`.
 @Command(
@@ -57,7 +57,7 @@ final class SwitchoverCommand implements Callable<Integer> {
             String chosen = primary.hasMembers()
                     ? primary.execute("colo-status", Json.object())
                             .path("primary")
-                            .asText("another member")
+                            .asString("another member")
                     : "the peer";
             System.out.printf("%s: %s is the primary now%n", primary.name(), to == null ? chosen : to);
         }
@@ -71,7 +71,7 @@ final class SwitchoverCommand implements Callable<Integer> {
         while (System.nanoTime() - deadline < 0) {
             try (PrimaryMonitor next = PrimaryMonitor.connect(monitor)) {
                 JsonNode status = next.status();
-                if (status.path("role").asText().equals("primary")
+                if (status.path("role").asString().equals("primary")
                         && !status.path("holdsWrites").asBoolean()) {
                     return;
                 }
@@ -117,7 +117,7 @@ final class SwitchoverCommand implements Callable<Integer> {
         try {
             return monitor.execute("colo-status", Json.object())
                     .path("role")
-                    .asText()
+                    .asString()
                     .equals("secondary");
         } catch (IOException _) {
             return false;

@@ -1,6 +1,6 @@
 package dev.lockstep.cli.colo;
 
-import com.fasterxml.jackson.databind.JsonNode;
+import tools.jackson.databind.JsonNode;
 
 /// Prints the progress of a resync on standard error, one line per percent.
 

@@ -1,7 +1,5 @@
 package dev.lockstep.cli.colo;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.cli.common.MonitorOption;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.qmp.Json;
@@ -15,6 +13,8 @@ import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Option;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// `lockstep colo verify`.
 @Command(
@@ -77,7 +77,7 @@ final class VerifyCommand implements Callable<Integer> {
                 for (JsonNode range : votes.isEmpty() ? verified.path("differing") : votes) {
                     List<String> minority = range.path("minority")
                             .valueStream()
-                            .map(JsonNode::asText)
+                            .map(JsonNode::asString)
                             .toList();
                     boolean decided = range.path("majority").asBoolean(true);
                     boolean isLost = !decided && !minority.isEmpty();
@@ -149,7 +149,7 @@ final class VerifyCommand implements Callable<Integer> {
                     disk.path("sizeBytes").asLong(),
                     offset + range.path("length").asLong());
             if (from < end) {
-                String name = disks.size() > 1 ? disk.path("name").asText() + " " : "";
+                String name = disks.size() > 1 ? disk.path("name").asString() + " " : "";
                 out.printf("%s%d %d%s%n", name, from, end - from, verdict.isEmpty() ? "" : " " + verdict);
             }
         }

@@ -1,6 +1,5 @@
 package dev.lockstep.cli.common;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import java.util.ArrayList;
 import java.util.LinkedHashMap;
 import java.util.LinkedHashSet;
@@ -8,6 +7,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.stream.Collectors;
+import tools.jackson.databind.JsonNode;
 
 /// Formats the result of a monitor command as text: a table for a list of objects, one line per
 /// member for an object, and nothing for an empty result.
@@ -19,7 +19,7 @@ public final class AnswerTable {
 
     public static String of(JsonNode answer) {
         if (!answer.isArray()) {
-            return answer.isObject() ? lines(flat(answer)) : answer.asText();
+            return answer.isObject() ? lines(flat(answer)) : answer.asString();
         }
         List<Map<String, String>> rows = new ArrayList<>();
         answer.forEach(row -> rows.add(flat(row)));
@@ -42,7 +42,7 @@ public final class AnswerTable {
 
     private static void flatten(String path, JsonNode node, Map<String, String> values) {
         if (node.isValueNode()) {
-            values.put(path, node.asText());
+            values.put(path, node.asString());
             return;
         }
         String prefix = path.isEmpty() ? "" : path + ".";

@@ -1,9 +1,9 @@
 package dev.lockstep.cli.common;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.text.Sizes;
-/// Prints the progress of one job of `query-jobs`.
+import tools.jackson.databind.JsonNode;
 
+/// Prints the progress of one job of `query-jobs`.
 public final class JobProgress {
     private static final int PERCENT = 100;
     private static final int MINUTE = 60;
@@ -18,9 +18,9 @@ public final class JobProgress {
         long total = job.path("total-progress").asLong();
         String state = "%s: %s %s, %d %%"
                 .formatted(
-                        job.path("id").asText(),
-                        job.path("type").asText(),
-                        job.path("status").asText(),
+                        job.path("id").asString(),
+                        job.path("type").asString(),
+                        job.path("status").asString(),
                         PERCENT * done / Math.max(1, total));
         if (!state.equals(lastPrinted)) {
             String amount = "%s of %s".formatted(Sizes.human(done), Sizes.human(total));

@@ -1,7 +1,5 @@
 package dev.lockstep.cli.common;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.tls.ClientTls;
 import dev.lockstep.qmp.QmpClient;
@@ -13,6 +11,8 @@ import java.time.Duration;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Option;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// The options with which a control command finds a server's monitor.
 ///

@@ -1,7 +1,5 @@
 package dev.lockstep.cli.ctl;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.cli.common.AnswerTable;
 import dev.lockstep.cli.common.MonitorOption;
@@ -27,6 +25,8 @@ import picocli.CommandLine.Command;
 import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Option;
 import picocli.CommandLine.Parameters;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// `lockstep ctl`.
 @Command(

@@ -1,7 +1,5 @@
 package dev.lockstep.cli.ctl;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.cli.common.Timestamps;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpClient;
@@ -16,6 +14,8 @@ import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.TimeUnit;
 import java.util.regex.Pattern;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// `lockstep ctl events`: prints the events of a monitor, one per line.
 final class EventStream implements QmpClient.Listener {
@@ -72,7 +72,7 @@ final class EventStream implements QmpClient.Listener {
             IOException cause = end;
             ObjectNode message = received.poll(cause == null ? POLL_MILLIS : 0, TimeUnit.MILLISECONDS);
             if (message != null) {
-                shutdown |= message.path("event").asText().equals("SHUTDOWN");
+                shutdown |= message.path("event").asString().equals("SHUTDOWN");
                 if (!retained.remove(message)) {
                     print(message);
                     left--;
@@ -96,13 +96,13 @@ final class EventStream implements QmpClient.Listener {
                 stamp.path("seconds").asLong(),
                 TimeUnit.MICROSECONDS.toNanos(stamp.path("microseconds").asLong()));
         StringBuilder line = new StringBuilder(
-                Timestamps.format(time) + " " + message.path("event").asText());
+                Timestamps.format(time) + " " + message.path("event").asString());
         message.path("data").properties().forEach(member -> {
             JsonNode value = member.getValue();
             line.append(' ')
                     .append(member.getKey())
                     .append('=')
-                    .append(PLAIN.matcher(value.asText()).matches() ? value.asText() : Json.text(value));
+                    .append(PLAIN.matcher(value.asString()).matches() ? value.asString() : Json.text(value));
         });
         return line.toString();
     }

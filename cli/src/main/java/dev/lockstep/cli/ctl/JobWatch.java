@@ -1,8 +1,5 @@
 package dev.lockstep.cli.ctl;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.MissingNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.cli.common.JobProgress;
 import dev.lockstep.cli.common.Timestamps;
 import dev.lockstep.cli.common.UsageError;
@@ -20,6 +17,9 @@ import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.TimeUnit;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.MissingNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// `lockstep ctl job watch`: prints a line for each percent of a job's progress, until the job ends
 /// or waits for a command. It also awaits the result of the commands that complete a job.
@@ -44,7 +44,7 @@ final class JobWatch implements QmpClient.Listener {
     ///
     /// @throws IOException if the command or that job fails
     JsonNode execute(QmpClient client, String command, ObjectNode arguments) throws IOException, InterruptedException {
-        String id = arguments.path(arguments.has("id") ? "id" : "device").asText();
+        String id = arguments.path(arguments.has("id") ? "id" : "device").asString();
         boolean finalizes = command.equals("job-finalize") || command.equals("block-job-finalize");
         boolean completes = switch (command) {
             case "job-complete", "block-job-complete" -> true;
@@ -64,7 +64,7 @@ final class JobWatch implements QmpClient.Listener {
                 // QEMU also pauses a job briefly for each drain.
                 throw new IOException(
                         "job '%s' has not completed: it is paused (I/O status: %s). Run 'lockstep ctl job-resume id=%s'"
-                                .formatted(id, job.path("io-status").asText(), id));
+                                .formatted(id, job.path("io-status").asString(), id));
             }
             wasPaused = job.path("paused").asBoolean();
         }
@@ -80,7 +80,7 @@ final class JobWatch implements QmpClient.Listener {
         JsonNode job = find(client, id);
         if (job.isMissingNode()) {
             JsonNode end = lastEnd(client, id);
-            requireSuccess(id, end.path("event").asText(), end.path("data"));
+            requireSuccess(id, end.path("event").asString(), end.path("data"));
             print(
                     id,
                     "has completed earlier, at "
@@ -89,7 +89,7 @@ final class JobWatch implements QmpClient.Listener {
             return;
         }
         for (; !hasSucceeded(id, job, 0); job = find(client, id)) {
-            String status = job.path("status").asText();
+            String status = job.path("status").asString();
             if (status.equals("ready")) {
                 print(
                         id,
@@ -110,7 +110,7 @@ final class JobWatch implements QmpClient.Listener {
     }
 
     private static boolean needsFinalize(JsonNode details) {
-        return details.path("status").asText().equals("pending")
+        return details.path("status").asString().equals("pending")
                 && !details.path("auto-finalize").asBoolean();
     }
 
@@ -123,7 +123,7 @@ final class JobWatch implements QmpClient.Listener {
             requireSuccess(id, end.name(), end.data());
         } else if (job.isMissingNode()) {
             throw new IOException("job '%s' was removed, and its result is unknown".formatted(id));
-        } else if (job.path("status").asText().equals("concluded")) {
+        } else if (job.path("status").asString().equals("concluded")) {
             requireSuccess(id, "", job);
         } else {
             return false;
@@ -137,11 +137,11 @@ final class JobWatch implements QmpClient.Listener {
         try {
             for (JsonNode event : client.execute("query-recent-events", Json.object(), ANSWER_TIMEOUT)) {
                 JsonNode data = event.path("data");
-                if (ENDS.contains(event.path("event").asText())
-                        && (id == null || data.path("device").asText().equals(id))) {
+                if (ENDS.contains(event.path("event").asString())
+                        && (id == null || data.path("device").asString().equals(id))) {
                     last = event;
-                } else if (data.path("status").asText().equals("created")
-                        && data.path("id").asText().equals(id)) {
+                } else if (data.path("status").asString().equals("created")
+                        && data.path("id").asString().equals(id)) {
                     last = null;
                 }
             }
@@ -157,14 +157,14 @@ final class JobWatch implements QmpClient.Listener {
     /// Waits up to `seconds` for the job's completion event. Returns null on timeout.
     private @Nullable Event end(String id, long seconds) throws InterruptedException {
         Event end = ends.poll(seconds, TimeUnit.SECONDS);
-        while (end != null && !end.data().path("device").asText().equals(id)) {
+        while (end != null && !end.data().path("device").asString().equals(id)) {
             end = ends.poll();
         }
         return end;
     }
 
     private static void requireSuccess(String id, String event, JsonNode result) throws IOException {
-        String error = result.path("error").asText();
+        String error = result.path("error").asString();
         if (!error.isEmpty()) {
             throw new IOException("job '%s' has failed: %s".formatted(id, error));
         }
@@ -179,9 +179,9 @@ final class JobWatch implements QmpClient.Listener {
 
     private static String only(QmpClient client) throws IOException, InterruptedException {
         List<String> ids = new ArrayList<>();
-        jobs(client).forEach(job -> ids.add(job.path("id").asText()));
+        jobs(client).forEach(job -> ids.add(job.path("id").asString()));
         if (ids.isEmpty()) {
-            return lastEnd(client, null).at("/data/device").asText();
+            return lastEnd(client, null).at("/data/device").asString();
         }
         if (ids.size() > 1) {
             throw new UsageError("there are several jobs; name one of: " + String.join(", ", ids));
@@ -203,7 +203,7 @@ final class JobWatch implements QmpClient.Listener {
 
     private static JsonNode select(JsonNode jobs, String key, String id) {
         return jobs.valueStream()
-                .filter(job -> job.path(key).asText().equals(id))
+                .filter(job -> job.path(key).asString().equals(id))
                 .findFirst()
                 .orElse(MissingNode.getInstance());
     }

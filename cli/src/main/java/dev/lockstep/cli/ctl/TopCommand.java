@@ -1,8 +1,5 @@
 package dev.lockstep.cli.ctl;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ArrayNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.text.Sizes;
 import dev.lockstep.cli.cluster.StatusText;
 import dev.lockstep.cli.common.AnswerTable;
@@ -34,6 +31,9 @@ import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Option;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ArrayNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// `lockstep top`.
 @Command(
@@ -117,7 +117,7 @@ public final class TopCommand implements Callable<Integer> {
     private ArrayNode exports(QmpClient client, double seconds) throws IOException, InterruptedException {
         ArrayNode rows = Json.array();
         for (JsonNode export : query(client, "query-blockstats")) {
-            String name = export.path("device").asText();
+            String name = export.path("device").asString();
             JsonNode now = export.path("stats");
             JsonNode then = before.getOrDefault(name, now);
             ObjectNode row = rows.addObject().put("export", name);
@@ -176,16 +176,16 @@ public final class TopCommand implements Callable<Integer> {
         List<String> lines = new ArrayList<>();
         for (JsonNode status : query(client, "hub-status")) {
             lines.add(machine(
-                    status.path("name").asText(),
-                    status.path("state").asText(),
+                    status.path("name").asString(),
+                    status.path("state").asString(),
                     status.path("lagSeconds").asLong(-1),
                     status.path("waitingBytes").asLong(),
                     status.path("staleBytes").asLong()));
         }
         for (JsonNode status : query(client, "query-agent")) {
             lines.add(machine(
-                    status.path("machine").asText(),
-                    status.path("state").asText(),
+                    status.path("machine").asString(),
+                    status.path("state").asString(),
                     Math.floorDiv(status.path("behind-ms").asLong(), MILLIS_PER_SECOND),
                     status.path("waiting-bytes").asLong(),
                     status.path("stale-bytes").asLong()));
@@ -212,15 +212,15 @@ public final class TopCommand implements Callable<Integer> {
                 .valueStream()
                 .map(member -> "; %s %s"
                         .formatted(
-                                member.path("name").asText(),
-                                member.path("state").asText()))
+                                member.path("name").asString(),
+                                member.path("state").asString()))
                 .collect(Collectors.joining());
         return "%s: %s, %s%s%s"
                 .formatted(
-                        pair.path("name").asText(),
-                        pair.path("role").asText(),
-                        pair.path("state").asText(),
+                        pair.path("name").asString(),
+                        pair.path("role").asString(),
+                        pair.path("state").asString(),
                         members,
-                        advice.isTextual() ? "; " + advice.asText() : "");
+                        advice.isString() ? "; " + advice.asString() : "");
     }
 }

@@ -153,6 +153,6 @@ final class Demo {
     private static String state(QmpClient client) throws IOException, InterruptedException {
         return client.execute("colo-status", Json.object(), CONNECT_TIMEOUT)
                 .path("state")
-                .asText();
+                .asString();
     }
 }

@@ -1,6 +1,5 @@
 package dev.lockstep.cli.demo;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.io.RandomAccessFile;
@@ -11,6 +10,7 @@ import java.util.List;
 import java.util.Random;
 import java.util.concurrent.Callable;
 import picocli.CommandLine.Command;
+import tools.jackson.databind.JsonNode;
 
 /// `lockstep demo quorum`.
 @Command(
@@ -71,7 +71,7 @@ final class QuorumDemoCommand implements Callable<Integer> {
         requireContents(read, data);
         for (JsonNode child : Json.parse(stage.runQuietly("ctl", "--monitor", monitor, "--json", "query-quorum"))) {
             stage.print("  %s: faults %s, repaired bytes %s"
-                    .formatted(child.path("filename").asText(), child.path("faults"), child.path("repaired-bytes")));
+                    .formatted(child.path("filename").asString(), child.path("faults"), child.path("repaired-bytes")));
         }
 
         stage.beginStep("Stop the server, and compare the images.");

@@ -1,7 +1,5 @@
 package dev.lockstep.cli.disk;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.backup.Interruption;
 import dev.lockstep.block.text.Sizes;
 import dev.lockstep.cli.common.JobProgress;
@@ -17,6 +15,8 @@ import java.util.List;
 import java.util.stream.Collectors;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Option;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// Selects a server's disk, and follows an operation on it.
 final class DiskClient extends MonitorClientOptions {
@@ -44,7 +44,7 @@ final class DiskClient extends MonitorClientOptions {
                 print(disk);
                 if (disk.path("operation").has("error")) {
                     System.out.println(
-                            "last error: " + disk.at("/operation/error").asText());
+                            "last error: " + disk.at("/operation/error").asString());
                 }
             }
         }
@@ -57,9 +57,9 @@ final class DiskClient extends MonitorClientOptions {
             List<JsonNode> disks = disks(client);
             if (disks.size() > 1) {
                 throw new UsageError("the server has several disks; pass --disk with one of "
-                        + disks.stream().map(it -> it.path("name").asText()).collect(Collectors.joining(", ")));
+                        + disks.stream().map(it -> it.path("name").asString()).collect(Collectors.joining(", ")));
             }
-            name = disks.getFirst().path("name").asText();
+            name = disks.getFirst().path("name").asString();
             ObjectNode started = Json.object();
             Interruption.shield(() -> started.set(
                     "id",
@@ -78,11 +78,11 @@ final class DiskClient extends MonitorClientOptions {
                 System.out.println(Json.text(disk));
             } else {
                 print(disk);
-                result.path("notes").forEach(note -> System.out.println(note.asText()));
-                result.path("deletable").forEach(file -> System.out.println("Can be deleted: " + file.asText()));
+                result.path("notes").forEach(note -> System.out.println(note.asString()));
+                result.path("deletable").forEach(file -> System.out.println("Can be deleted: " + file.asString()));
             }
             if (result.has("error")) {
-                throw new IOException(result.path("error").asText());
+                throw new IOException(result.path("error").asString());
             }
         }
     }
@@ -98,7 +98,7 @@ final class DiskClient extends MonitorClientOptions {
                     return disk;
                 } else if (!json) {
                     String previous = checking;
-                    checking = disk.at("/operation/checking").asText();
+                    checking = disk.at("/operation/checking").asString();
                     if (!checking.isEmpty() && !checking.equals(previous)) {
                         System.err.println(checking);
                     }
@@ -118,12 +118,12 @@ final class DiskClient extends MonitorClientOptions {
                 .filter(it -> name == null
                         || it.path("exports")
                                 .valueStream()
-                                .anyMatch(id -> id.asText().equals(name)))
+                                .anyMatch(id -> id.asString().equals(name)))
                 .toList();
         if (disks.isEmpty()) {
             disks = all.valueStream()
-                    .filter(it -> it.path("export-name").asText().equals(name)
-                            || it.findValuesAsText("node-name").contains(name))
+                    .filter(it -> it.path("export-name").asString().equals(name)
+                            || it.findValuesAsString("node-name").contains(name))
                     .toList();
         }
         if (disks.isEmpty()) {
@@ -136,12 +136,12 @@ final class DiskClient extends MonitorClientOptions {
     private static void print(JsonNode disk) {
         System.out.printf(
                 "%s: %s%n",
-                disk.path("name").asText(), Sizes.human(disk.path("size").asLong()));
+                disk.path("name").asString(), Sizes.human(disk.path("size").asLong()));
         for (JsonNode image : disk.path("chain")) {
             System.out.printf(
                     "  %s (%s)%s%n",
-                    image.path("filename").asText(),
-                    image.path("format").asText(),
+                    image.path("filename").asString(),
+                    image.path("format").asString(),
                     image.path("detached").asBoolean() ? ": deleted, renamed or replaced since it was opened" : "");
         }
         disk.path("jobs").forEach(job -> new JobProgress().print(job));

@@ -1,6 +1,5 @@
 package dev.lockstep.cli.disk;
 
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.open.ImageName;
 import dev.lockstep.cli.common.CommandGroup;
 import dev.lockstep.cli.common.Converters;
@@ -18,6 +17,7 @@ import picocli.CommandLine.Command;
 import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Option;
 import picocli.CommandLine.Parameters;
+import tools.jackson.databind.node.ObjectNode;
 
 /// `lockstep disk` and its subcommands.
 @Command(

@@ -1,7 +1,5 @@
 package dev.lockstep.cli.hub;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.text.Sizes;
 import dev.lockstep.cli.common.AnswerTable;
 import dev.lockstep.cli.server.Reachable;
@@ -16,6 +14,8 @@ import picocli.CommandLine.Command;
 import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Option;
 import picocli.CommandLine.Parameters;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// The control commands of a running hub. Each sends one QMP command.
 final class HubControlCommands {
@@ -68,10 +68,10 @@ final class HubControlCommands {
         static void print(JsonNode answer) {
             if (answer.has("point")) {
                 System.out.println(
-                        "recovery point: " + answer.path("point").path("time").asText());
+                        "recovery point: " + answer.path("point").path("time").asString());
             }
             for (JsonNode disk : answer.path("disks")) {
-                NbdUri uri = NbdUri.parse(disk.asText());
+                NbdUri uri = NbdUri.parse(disk.asString());
                 System.out.println(new NbdUri(Reachable.from(uri.address()), uri.export(), uri.tls()).format());
             }
         }
@@ -146,7 +146,7 @@ final class HubControlCommands {
         void run() throws IOException, InterruptedException {
             JsonNode point = execute("hub-mark", machine().put("name", name).put("quiesce", quiesce));
             String how = point.path("quiesced").asBoolean() ? ", quiesced" : "";
-            System.out.printf("%s is %s%s%n", name, point.path("time").asText(), how);
+            System.out.printf("%s is %s%s%n", name, point.path("time").asString(), how);
         }
     }
 

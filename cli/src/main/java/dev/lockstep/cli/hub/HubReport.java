@@ -2,7 +2,7 @@ package dev.lockstep.cli.hub;
 
 import static dev.lockstep.block.text.Sizes.human;
 
-import com.fasterxml.jackson.databind.JsonNode;
+import tools.jackson.databind.JsonNode;
 
 /// Formats a machine's status for `lockstep hub status`.
 final class HubReport {
@@ -12,11 +12,11 @@ final class HubReport {
         StringBuilder text = new StringBuilder();
         text.append("%s: %s: it %s%n"
                 .formatted(
-                        status.path("name").asText(),
-                        status.path("state").asText(),
-                        status.path("sentence").asText()));
-        boolean isReturning = status.path("state").asText().equals("returning");
-        boolean isRecovered = status.path("state").asText().equals("recovered");
+                        status.path("name").asString(),
+                        status.path("state").asString(),
+                        status.path("sentence").asString()));
+        boolean isReturning = status.path("state").asString().equals("returning");
+        boolean isRecovered = status.path("state").asString().equals("recovered");
         if (status.path("lagSeconds").isNumber() && !isReturning) {
             if (!isRecovered) {
                 line(
@@ -34,8 +34,8 @@ final class HubReport {
                     "%d from %s to %s, journal %s"
                             .formatted(
                                     status.path("moments").asInt(),
-                                    status.path("oldest").asText(),
-                                    status.path("newest").asText(),
+                                    status.path("oldest").asString(),
+                                    status.path("newest").asString(),
                                     human(status.path("journalBytes").asLong())));
         } else if (status.path("staleBytes").asLong() > 0) {
             line(text, "to copy", human(status.path("staleBytes").asLong()));
@@ -46,19 +46,21 @@ final class HubReport {
                     "volume",
                     "%s, %s"
                             .formatted(
-                                    volume.path("name").asText(),
+                                    volume.path("name").asString(),
                                     human(volume.path("bytes").asLong())));
         }
-        status.path("addedVolumes").forEach(name -> line(text, "added", name.asText() + ", not in the recovery point"));
-        status.path("removedVolumes").forEach(name -> line(text, "removed", name.asText() + ", no longer replicated"));
+        status.path("addedVolumes")
+                .forEach(name -> line(text, "added", name.asString() + ", not in the recovery point"));
+        status.path("removedVolumes")
+                .forEach(name -> line(text, "removed", name.asString() + ", no longer replicated"));
         long unchecked = status.path("uncheckedBytes").asLong();
         if (unchecked > 0) {
             line(text, "warning", human(unchecked) + " have no checksums yet, so damage there goes undetected");
         }
-        if (status.path("error").isTextual()) {
-            line(text, "error", status.path("error").asText());
+        if (status.path("error").isString()) {
+            line(text, "error", status.path("error").asString());
         }
-        line(text, "action", status.path("advice").asText());
+        line(text, "action", status.path("advice").asString());
         return text.toString();
     }
 

@@ -1,7 +1,5 @@
 package dev.lockstep.cli.hub;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpClient;
 import java.io.IOException;
@@ -13,6 +11,8 @@ import picocli.CommandLine.Command;
 import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Option;
 import picocli.CommandLine.Parameters;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// `lockstep hub verify`.
 @Command(
@@ -87,22 +87,22 @@ final class HubVerifyCommand implements Callable<Integer> {
     }
 
     private static boolean isIntact(JsonNode report) {
-        return report.path("damage").isEmpty() && !report.path("error").isTextual();
+        return report.path("damage").isEmpty() && !report.path("error").isString();
     }
 
     private static void print(JsonNode report) {
-        String name = report.path("name").asText();
+        String name = report.path("name").asString();
         if (isIntact(report)) {
             System.out.printf("%s: no damage found%n", name);
         }
         for (JsonNode damage : report.path("damage")) {
             System.out.printf(
                     "%s: %s is damaged: %s%n",
-                    name, damage.path("file").asText(), damage.path("problem").asText());
+                    name, damage.path("file").asString(), damage.path("problem").asString());
         }
-        if (report.path("error").isTextual()) {
+        if (report.path("error").isString()) {
             System.out.printf(
-                    "%s: cannot be verified: %s%n", name, report.path("error").asText());
+                    "%s: cannot be verified: %s%n", name, report.path("error").asString());
         }
     }
 }

@@ -1,6 +1,5 @@
 package dev.lockstep.cli.img;
 
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Urls;
 import dev.lockstep.block.format.CheckResult;
@@ -38,6 +37,7 @@ import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Model.CommandSpec;
 import picocli.CommandLine.Option;
 import picocli.CommandLine.Spec;
+import tools.jackson.databind.node.ObjectNode;
 
 /// `lockstep img check`.
 @Command(

@@ -1,6 +1,5 @@
 package dev.lockstep.cli.img;
 
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Urls;
@@ -22,6 +21,7 @@ import dev.lockstep.qmp.Json;
 import java.util.ArrayList;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.node.ObjectNode;
 
 /// The information that `img info` shows for one image.
 ///

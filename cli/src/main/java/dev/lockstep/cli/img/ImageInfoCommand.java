@@ -1,6 +1,5 @@
 package dev.lockstep.cli.img;
 
-import com.fasterxml.jackson.databind.node.ArrayNode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.qmp.Json;
@@ -11,6 +10,7 @@ import java.util.stream.Collectors;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Option;
+import tools.jackson.databind.node.ArrayNode;
 
 /// `lockstep img info`.
 @Command(

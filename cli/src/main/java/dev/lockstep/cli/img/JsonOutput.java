@@ -1,19 +1,19 @@
 package dev.lockstep.cli.img;
 
-import com.fasterxml.jackson.core.JsonFactory;
-import com.fasterxml.jackson.core.JsonGenerator;
-import com.fasterxml.jackson.core.util.DefaultIndenter;
-import com.fasterxml.jackson.core.util.DefaultPrettyPrinter;
-import com.fasterxml.jackson.core.util.Separators;
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ArrayNode;
-import com.fasterxml.jackson.databind.node.BooleanNode;
-import com.fasterxml.jackson.databind.node.NumericNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
-import java.io.IOException;
 import java.io.StringWriter;
-import java.io.UncheckedIOException;
 import java.util.Map;
+import tools.jackson.core.JsonGenerator;
+import tools.jackson.core.ObjectWriteContext;
+import tools.jackson.core.PrettyPrinter;
+import tools.jackson.core.json.JsonFactory;
+import tools.jackson.core.util.DefaultIndenter;
+import tools.jackson.core.util.DefaultPrettyPrinter;
+import tools.jackson.core.util.Separators;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ArrayNode;
+import tools.jackson.databind.node.BooleanNode;
+import tools.jackson.databind.node.NumericNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// Prints JSON as qemu-img does: indented by four spaces, one item per line.
 final class JsonOutput {
@@ -25,26 +25,30 @@ final class JsonOutput {
     private JsonOutput() {}
 
     static String of(JsonNode tree) {
-        Separators separators =
-                Separators.createDefaultInstance().withObjectFieldValueSpacing(Separators.Spacing.AFTER);
+        Separators separators = Separators.createDefaultInstance().withObjectNameValueSpacing(Separators.Spacing.AFTER);
         DefaultPrettyPrinter printer = new DefaultPrettyPrinter(separators)
                 .withObjectIndenter(INDENTER)
                 .withArrayIndenter(INDENTER);
         StringWriter text = new StringWriter();
-        try (JsonGenerator generator = FACTORY.createGenerator(text)) {
-            write(tree, generator.setPrettyPrinter(printer));
-        } catch (IOException e) {
-            throw new UncheckedIOException("a tree that cannot be written", e);
+        try (JsonGenerator generator = FACTORY.createGenerator(
+                new ObjectWriteContext.Base() {
+                    @Override
+                    public PrettyPrinter getPrettyPrinter() {
+                        return printer;
+                    }
+                },
+                text)) {
+            write(tree, generator);
         }
         return text + "\n";
     }
 
-    private static void write(JsonNode tree, JsonGenerator generator) throws IOException {
+    private static void write(JsonNode tree, JsonGenerator generator) {
         switch (tree) {
             case ObjectNode object -> {
                 generator.writeStartObject();
                 for (Map.Entry<String, JsonNode> member : object.properties()) {
-                    generator.writeFieldName(member.getKey());
+                    generator.writeName(member.getKey());
                     write(member.getValue(), generator);
                 }
                 generator.writeEndObject();
@@ -57,8 +61,8 @@ final class JsonOutput {
                 generator.writeEndArray();
             }
             case BooleanNode bool -> generator.writeBoolean(bool.booleanValue());
-            case NumericNode number -> generator.writeNumber(number.asText());
-            default -> generator.writeString(tree.textValue());
+            case NumericNode number -> generator.writeNumber(number.asString());
+            default -> generator.writeString(tree.stringValue(null));
         }
     }
 }

@@ -1,7 +1,7 @@
 package dev.lockstep.cli.img;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import java.util.Map;
+import tools.jackson.databind.JsonNode;
 
 /// Prints format-specific information as qemu-img does: one name and value per line, hyphens replaced
 /// by spaces, indented by four spaces.
@@ -22,7 +22,7 @@ final class TextOutput {
     private static void add(StringBuilder text, int level, String name, JsonNode value) {
         text.append(LEVEL.repeat(level)).append(name).append(':');
         if (value.isValueNode()) {
-            text.append(' ').append(value.asText()).append('\n');
+            text.append(' ').append(value.asString()).append('\n');
             return;
         }
         text.append('\n');

@@ -1,10 +1,5 @@
 package dev.lockstep.cli.info;
 
-import com.fasterxml.jackson.core.JsonFactory;
-import com.fasterxml.jackson.core.JsonGenerator;
-import com.fasterxml.jackson.core.util.DefaultIndenter;
-import com.fasterxml.jackson.core.util.DefaultPrettyPrinter;
-import com.fasterxml.jackson.core.util.Separators;
 import dev.lockstep.nbd.HeaderStyle;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteExport;
@@ -15,6 +10,11 @@ import java.util.List;
 import java.util.Locale;
 import java.util.Map;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.core.JsonGenerator;
+import tools.jackson.core.util.DefaultIndenter;
+import tools.jackson.core.util.DefaultPrettyPrinter;
+import tools.jackson.core.util.Separators;
+import tools.jackson.databind.json.JsonMapper;
 
 /// Prints the result of `lockstep info` in nbdinfo's format. Scripts depend on the lines, their order and the keys.
 ///
@@ -64,11 +64,11 @@ record InfoPrinter(boolean json, boolean places) {
         HeaderStyle headers = server.headers();
         return generated(generator -> {
             generator.writeStartObject();
-            generator.writeStringField("protocol", server.protocol());
-            generator.writeBooleanField("TLS", server.isEncrypted());
-            generator.writeBooleanField("structured", headers != HeaderStyle.SIMPLE);
-            generator.writeBooleanField("extended", headers == HeaderStyle.EXTENDED);
-            generator.writeArrayFieldStart("exports");
+            generator.writeStringProperty("protocol", server.protocol());
+            generator.writeBooleanProperty("TLS", server.isEncrypted());
+            generator.writeBooleanProperty("structured", headers != HeaderStyle.SIMPLE);
+            generator.writeBooleanProperty("extended", headers == HeaderStyle.EXTENDED);
+            generator.writeArrayPropertyStart("exports");
             for (ExportFacts facts : exports) {
                 export(generator, facts);
             }
@@ -79,30 +79,30 @@ record InfoPrinter(boolean json, boolean places) {
 
     private void export(JsonGenerator generator, ExportFacts facts) throws IOException {
         generator.writeStartObject();
-        generator.writeStringField("export-name", facts.name());
+        generator.writeStringProperty("export-name", facts.name());
         if (!facts.description().isEmpty()) {
-            generator.writeStringField("description", facts.description());
+            generator.writeStringProperty("description", facts.description());
         }
         if (facts.content() != null) {
-            generator.writeStringField("content", facts.content());
+            generator.writeStringProperty("content", facts.content());
         }
         if (places) {
-            generator.writeStringField("uri", facts.uri().format());
+            generator.writeStringProperty("uri", facts.uri().format());
         }
         if (!facts.contexts().isEmpty()) {
-            generator.writeArrayFieldStart("contexts");
+            generator.writeArrayPropertyStart("contexts");
             for (String name : facts.contexts()) {
                 generator.writeString(name);
             }
             generator.writeEndArray();
         }
         for (Map.Entry<String, Object> property : facts.properties().entrySet()) {
-            generator.writePOJOField(property.getKey(), property.getValue());
+            generator.writePOJOProperty(property.getKey(), property.getValue());
         }
         RemoteExport export = facts.export();
         if (export != null) {
-            generator.writeNumberField("export-size", export.size());
-            generator.writeStringField("export-size-str", human(export.size()));
+            generator.writeNumberProperty("export-size", export.size());
+            generator.writeStringProperty("export-size-str", human(export.size()));
         }
         generator.writeEndObject();
     }
@@ -134,13 +134,12 @@ record InfoPrinter(boolean json, boolean places) {
 
     private static String generated(Writing content) throws IOException {
         // The layout is nbdinfo's, because scripts search it line by line.
-        Separators separators =
-                Separators.createDefaultInstance().withObjectFieldValueSpacing(Separators.Spacing.AFTER);
+        Separators separators = Separators.createDefaultInstance().withObjectNameValueSpacing(Separators.Spacing.AFTER);
         DefaultPrettyPrinter layout =
                 new DefaultPrettyPrinter(separators).withArrayIndenter(DefaultIndenter.SYSTEM_LINEFEED_INSTANCE);
         StringWriter text = new StringWriter();
-        try (JsonGenerator generator = new JsonFactory().createGenerator(text)) {
-            content.write(generator.setPrettyPrinter(layout));
+        try (JsonGenerator generator = JsonMapper.shared().writer().with(layout).createGenerator(text)) {
+            content.write(generator);
         }
         return text + "\n";
     }

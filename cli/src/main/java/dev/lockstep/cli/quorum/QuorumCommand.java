@@ -1,8 +1,5 @@
 package dev.lockstep.cli.quorum;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ArrayNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.backup.Interruption;
 import dev.lockstep.cli.common.CommandGroup;
 import dev.lockstep.cli.common.UsageError;
@@ -16,6 +13,9 @@ import picocli.CommandLine.Command;
 import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Option;
 import picocli.CommandLine.Parameters;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ArrayNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// `lockstep quorum` and its subcommands.
 @Command(

@@ -1,8 +1,5 @@
 package dev.lockstep.cli.quorum;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ArrayNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.backup.Interruption;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.open.ImageName;
@@ -28,6 +25,9 @@ import java.util.List;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.stream.Collectors;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ArrayNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// Runs monitor commands on a quorum. A stopped quorum is opened by a daemon inside this process, so that it is served
 /// by the same commands as a running one.
@@ -80,7 +80,7 @@ record QuorumSession(
         monitor.execute("quorum-status", Json.object())
                 .valueStream()
                 .filter(quorum ->
-                        node == null || node.equals(quorum.path("node-name").asText()))
+                        node == null || node.equals(quorum.path("node-name").asString()))
                 .forEach(selected::add);
         if (selected.isEmpty()) {
             throw new IOException("the server has no quorum" + (node == null ? "" : " with the node name " + node));
@@ -93,7 +93,7 @@ record QuorumSession(
         if (quorums.size() > 1) {
             throw new UsageError("the server has several quorums; pass --node with one of "
                     + quorums.valueStream()
-                            .map(each -> each.path("node-name").asText())
+                            .map(each -> each.path("node-name").asString())
                             .collect(Collectors.joining(", ")));
         }
         return quorums.path(0);
@@ -102,8 +102,8 @@ record QuorumSession(
     /// Returns the server's name for a child, which is given as the status shows it, by its node, or by a path.
     String child(String given) throws IOException, InterruptedException {
         for (JsonNode child : quorum().path("children")) {
-            String name = child.path("filename").asText();
-            if (given.equals(name) || given.equals(child.path("node-name").asText())) {
+            String name = child.path("filename").asString();
+            if (given.equals(name) || given.equals(child.path("node-name").asString())) {
                 return name;
             }
         }
@@ -121,13 +121,13 @@ record QuorumSession(
     JsonNode runJob(String command, ObjectNode arguments, boolean showsProgress)
             throws IOException, InterruptedException {
         String id = command + "-" + ProcessHandle.current().pid();
-        arguments.put("job-id", id).put("node-name", quorum().path("node-name").asText());
+        arguments.put("job-id", id).put("node-name", quorum().path("node-name").asString());
         AtomicLong percent = new AtomicLong();
         Interruption.shield(() -> monitor.execute(command, arguments));
         try (CopyProgress bar = CopyProgress.start(showsProgress ? CopyProgress.BAR : null, percent::get, 100)) {
             JsonNode job = awaitAndDismiss(id, percent);
             if (job.has("error")) {
-                throw new IOException(job.path("error").asText());
+                throw new IOException(job.path("error").asString());
             }
             if (bar != null) {
                 bar.complete();
@@ -154,11 +154,11 @@ record QuorumSession(
         while (true) {
             JsonNode job = monitor.execute("query-jobs", Json.object())
                     .valueStream()
-                    .filter(each -> each.path("id").asText().equals(id))
+                    .filter(each -> each.path("id").asString().equals(id))
                     .findFirst()
                     .orElseThrow(() -> new IOException(
                             "the job %s was dismissed; `lockstep quorum status` shows its outcome".formatted(id)));
-            if (job.path("status").asText().equals("concluded")) {
+            if (job.path("status").asString().equals("concluded")) {
                 JsonNode _ = monitor.execute("job-dismiss", Json.object().put("id", id));
                 return job;
             }

@@ -1,13 +1,13 @@
 package dev.lockstep.cli.quorum;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ArrayNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.text.ShellWords;
 import dev.lockstep.cli.common.AnswerTable;
 import dev.lockstep.qmp.Json;
 import java.util.ArrayList;
 import java.util.List;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ArrayNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// Formats an entry of `quorum-status` for a terminal.
 final class QuorumText {
@@ -19,24 +19,24 @@ final class QuorumText {
         List<String> notes = new ArrayList<>();
         List<String> rules = new ArrayList<>();
         for (JsonNode child : quorum.path("children")) {
-            String name = child.path("filename").asText();
+            String name = child.path("filename").asString();
             ObjectNode row = rows.addObject().put("child", name);
             for (String key : List.of("state", "faults", "damaged-bytes", "outdated-bytes", "repaired-bytes")) {
                 row.set(key, child.path(key));
             }
-            rules.add(child.path("admission").asText("-"));
+            rules.add(child.path("admission").asString("-"));
             if (child.has("problem")) {
-                notes.add(name + ": " + child.path("problem").asText());
+                notes.add(name + ": " + child.path("problem").asString());
             } else if (isReplica(child)) {
                 notes.add(
                         name
                                 + ": the quorum neither reads nor tracks this COLO replica; see `lockstep ctl query-replication`");
             }
         }
-        quorum.path("state-problems").forEach(problem -> notes.add(problem.asText()));
+        quorum.path("state-problems").forEach(problem -> notes.add(problem.asString()));
         notes.add("Admission rules: " + String.join(", ", rules));
         notes.add("State files: " + quorum.path("state-files").size());
-        String node = quorum.path("node-name").asText();
+        String node = quorum.path("node-name").asString();
         return "Quorum%s: %s, threshold %s of %d%n%s%n%s"
                 .formatted(
                         node.startsWith("#") ? "" : " " + node,
@@ -48,7 +48,7 @@ final class QuorumText {
     }
 
     private static boolean isReplica(JsonNode child) {
-        return child.path("state").asText().equals("write-only");
+        return child.path("state").asString().equals("write-only");
     }
 
     /// Returns the last line of a verification.
@@ -68,6 +68,6 @@ final class QuorumText {
 
     /// Returns the quorum's name, quoted for a shell if necessary.
     static String name(JsonNode quorum) {
-        return ShellWords.quoted(quorum.path("name").asText());
+        return ShellWords.quoted(quorum.path("name").asString());
     }
 }

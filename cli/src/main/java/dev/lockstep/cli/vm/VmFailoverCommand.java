@@ -1,6 +1,5 @@
 package dev.lockstep.cli.vm;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.cli.common.MonitorOption;
 import dev.lockstep.colo.vm.VmStatus;
 import dev.lockstep.qmp.Json;
@@ -9,6 +8,7 @@ import java.util.concurrent.Callable;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Option;
+import tools.jackson.databind.JsonNode;
 
 /// `lockstep vm failover`.
 @Command(
@@ -35,14 +35,14 @@ final class VmFailoverCommand implements Callable<Integer> {
     @Override
     public Integer call() throws IOException, InterruptedException {
         JsonNode status = monitor.execute("vm-failover", Json.object().put("force", force));
-        String outcome = switch (status.path("origin").asText()) {
+        String outcome = switch (status.path("origin").asString()) {
             case VmStatus.TAKEOVER -> "continues from its last checkpoint";
             case VmStatus.BOOT -> "is booting from its disks";
-            default -> "is not running: " + status.path("cause").asText();
+            default -> "is not running: " + status.path("cause").asString();
         };
         System.out.printf(
                 "%s: this node is the primary, and the guest %s%n",
-                status.path("name").asText(), outcome);
+                status.path("name").asString(), outcome);
         return 0;
     }
 }

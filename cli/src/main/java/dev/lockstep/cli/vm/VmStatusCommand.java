@@ -1,6 +1,5 @@
 package dev.lockstep.cli.vm;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.cli.common.MonitorOption;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpClient;
@@ -14,6 +13,7 @@ import java.util.concurrent.Callable;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Option;
+import tools.jackson.databind.JsonNode;
 
 /// `lockstep vm status`.
 @Command(
@@ -66,13 +66,13 @@ final class VmStatusCommand implements Callable<Integer> {
                     return status;
                 }
                 JsonNode pair = client.execute("colo-status", Json.object(), MonitorOption.ANSWER_TIMEOUT);
-                if (!COPYING.contains(status.path("state").asText())
-                        && !COPYING.contains(pair.path("state").asText())) {
+                if (!COPYING.contains(status.path("state").asString())
+                        && !COPYING.contains(pair.path("state").asString())) {
                     idle = idle.plus(POLL_INTERVAL);
                 }
                 if (idle.compareTo(WAIT_TIMEOUT) > 0) {
                     throw new IOException("the guest is not protected after one minute: "
-                            + status.path("cause").asText("see the log"));
+                            + status.path("cause").asString("see the log"));
                 }
             }
         }
@@ -82,10 +82,10 @@ final class VmStatusCommand implements Callable<Integer> {
         List<String> lines = new ArrayList<>();
         lines.add("%s: %s, %s"
                 .formatted(
-                        status.path("name").asText(),
-                        status.path("role").asText(),
-                        status.path("state").asText()));
-        add(lines, "cause", status.path("cause").asText(""));
+                        status.path("name").asString(),
+                        status.path("role").asString(),
+                        status.path("state").asString()));
+        add(lines, "cause", status.path("cause").asString(""));
         if (status.hasNonNull("retryMs")) {
             add(
                     lines,
@@ -107,9 +107,9 @@ final class VmStatusCommand implements Callable<Integer> {
             add(lines, "size", checkpoints.path("bytes").asLong() + " bytes per checkpoint");
         }
         for (String key : List.of("pid", "console", "qmp")) {
-            add(lines, key, status.path(key).asText(""));
+            add(lines, key, status.path(key).asString(""));
         }
-        status.path("warnings").forEach(warning -> add(lines, "warning", warning.asText()));
+        status.path("warnings").forEach(warning -> add(lines, "warning", warning.asString()));
         return String.join(System.lineSeparator(), lines);
     }
 

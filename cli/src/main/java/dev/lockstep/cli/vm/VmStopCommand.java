@@ -1,6 +1,5 @@
 package dev.lockstep.cli.vm;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.cli.common.MonitorOption;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
@@ -8,6 +7,7 @@ import java.util.concurrent.Callable;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Option;
+import tools.jackson.databind.JsonNode;
 
 /// `lockstep vm stop`.
 @Command(

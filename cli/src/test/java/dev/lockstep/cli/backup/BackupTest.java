@@ -95,7 +95,7 @@ class BackupTest {
     }
 
     private static String jobId(ServedDisks disks) throws Exception {
-        return disks.execute("query-jobs", "{}").path(0).path("id").asText();
+        return disks.execute("query-jobs", "{}").path(0).path("id").asString();
     }
 
     @Slow

@@ -7,7 +7,6 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.backup.EncryptionKey;
 import dev.lockstep.backup.RepositoryFiles;
 import dev.lockstep.block.Host;
@@ -34,6 +33,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
+import tools.jackson.databind.node.ObjectNode;
 
 /// Compression, encryption, hooks and the other options of `backup run`.
 @Slow
@@ -99,7 +99,7 @@ class RunOptionsTest {
                     "{'job-id': 'j', 'options': {'driver': 'luks', 'size': 1048576, 'key-secret': 's', 'iter-time': 1, 'file': %s}}"
                             .formatted(file));
             await().until(() ->
-                    disks.execute("query-jobs", "{}").at("/0/status").asText().equals("concluded"));
+                    disks.execute("query-jobs", "{}").at("/0/status").asString().equals("concluded"));
             disks.execute(
                     "blockdev-add",
                     "{'driver': 'raw', 'node-name': 'top', 'file': {'driver': 'luks', 'key-secret': 's', 'file': %s}}"

@@ -1,7 +1,5 @@
 package dev.lockstep.cli.backup;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.control.Daemon;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
@@ -10,6 +8,8 @@ import dev.lockstep.qmp.QmpServer;
 import java.io.IOException;
 import java.nio.file.Path;
 import java.time.InstantSource;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// A storage daemon in this process that exports files, each under the name before its extension, or
 /// under `NAME` if it is given as `NAME=FILE`.

@@ -5,7 +5,6 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.backup.Manifest;
 import dev.lockstep.block.Host;
 import dev.lockstep.block.NeedsPeers;
@@ -28,6 +27,7 @@ import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
+import tools.jackson.databind.node.ObjectNode;
 
 /// Backups of disks that are resized, added, renamed, moved or removed, and of different disks with one name.
 @Slow
@@ -324,7 +324,7 @@ class SourceTest {
         await().until(() ->
                 !disks.execute("query-disks", "{}").at("/0/operation/running").asBoolean());
         assertEquals(
-                "", disks.execute("query-disks", "{}").at("/0/operation/error").asText());
+                "", disks.execute("query-disks", "{}").at("/0/operation/error").asString());
     }
 
     private static void export(ServedDisks disks, String options) throws Exception {

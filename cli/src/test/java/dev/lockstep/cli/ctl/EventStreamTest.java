@@ -69,7 +69,7 @@ class EventStreamTest {
             server.close();
             assertThrows(IOException.class, () -> events.follow(client, false, Long.MAX_VALUE));
         }
-        assertEquals("LAST", Json.parse(lines().getFirst()).path("event").asText());
+        assertEquals("LAST", Json.parse(lines().getFirst()).path("event").asString());
     }
 
     @Test

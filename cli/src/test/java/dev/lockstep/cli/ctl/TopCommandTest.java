@@ -2,8 +2,6 @@ package dev.lockstep.cli.ctl;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.ObjectMapper;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.QmpClient;
 import dev.lockstep.qmp.QmpServer;
@@ -13,6 +11,8 @@ import java.time.InstantSource;
 import java.util.List;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.ObjectMapper;
 
 class TopCommandTest {
     @TempDir

@@ -3,8 +3,6 @@ package dev.lockstep.cli.qmp;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.cluster.ClusterCalls;
 import dev.lockstep.cluster.ClusterStatus;
 import dev.lockstep.cluster.catalog.DriveRecord;
@@ -38,6 +36,8 @@ import java.util.List;
 import java.util.Map;
 import java.util.function.BiConsumer;
 import java.util.stream.Stream;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// Collects the description of each reply for `docs/qmp.md`, by command name. It runs the commands of the daemon, the
 /// pair, the hub and the agent. Those of a virtual machine need QEMU, and those of a cluster etcd, so it uses the
@@ -212,7 +212,7 @@ final class QmpReplies {
                 .atMost(Duration.ofMinutes(1))
                 .untilAsserted(() -> assertEquals(
                         "protected",
-                        hub.execute("hub-status", Json.object()).at("/0/state").asText()));
+                        hub.execute("hub-status", Json.object()).at("/0/state").asString()));
         QmpReplies replies = new QmpReplies();
         replies.run(agent, "query-agent", Json.object(), AgentStatus.class);
         replies.run(agent, "agent-resize", Json.object().put("volume", "V1"));

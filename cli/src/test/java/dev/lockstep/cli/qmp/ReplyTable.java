@@ -1,6 +1,5 @@
 package dev.lockstep.cli.qmp;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.backup.Retention;
 import dev.lockstep.block.Checkout;
 import dev.lockstep.cluster.schedule.Schedule;
@@ -21,6 +20,7 @@ import java.util.Optional;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
 
 /// Describes a QMP reply in Markdown. Names and types come from an actual reply, and meanings from the `@param` tags
 /// of the records that it was made from.

@@ -1,7 +1,5 @@
 package dev.lockstep.colo;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.quorum.QuorumEvent;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.protocol.LinkProtocol;
@@ -18,6 +16,8 @@ import java.util.List;
 import java.util.Locale;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// The QMP monitor of a pair's node. It has all commands of a [Daemon], and the commands and events of
 /// the pair. `docs/qmp.md` lists the commands.

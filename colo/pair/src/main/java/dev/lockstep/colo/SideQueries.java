@@ -1,6 +1,5 @@
 package dev.lockstep.colo;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.file.CacheMode;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpException;
@@ -10,6 +9,7 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.stream.Stream;
+import tools.jackson.databind.JsonNode;
 
 /// Implements the first release's methods of [Side] with monitor commands.
 final class SideQueries {
@@ -21,8 +21,8 @@ final class SideQueries {
         return execute(side, "query-block-exports")
                 .valueStream()
                 .map(export -> new Side.ExportInfo(
-                        export.path("id").asText(),
-                        export.path("node-name").asText(),
+                        export.path("id").asString(),
+                        export.path("node-name").asString(),
                         export.path("shutting-down").asBoolean()))
                 .toList();
     }
@@ -33,16 +33,16 @@ final class SideQueries {
         JsonNode nodes = execute(side, "query-named-block-nodes");
         Map<String, String> namesByFile = new HashMap<>();
         nodes.forEach(node -> namesByFile.put(
-                node.path("file").asText(), node.path("node-name").asText()));
+                node.path("file").asString(), node.path("node-name").asString()));
         return nodes.valueStream()
                 .map(node -> new Side.NodeInfo(
-                        node.path("node-name").asText(),
-                        node.path("drv").asText(),
-                        node.path("file").asText(),
+                        node.path("node-name").asString(),
+                        node.path("drv").asString(),
+                        node.path("file").asString(),
                         node.at("/image/virtual-size").asLong(),
                         cacheMode(node.path("cache")),
                         node.has("backing_file")
-                                ? namesByFile.get(node.path("backing_file").asText())
+                                ? namesByFile.get(node.path("backing_file").asString())
                                 : null))
                 .toList();
     }

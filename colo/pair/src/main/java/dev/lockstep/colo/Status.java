@@ -1,7 +1,5 @@
 package dev.lockstep.colo;
 
-import com.fasterxml.jackson.databind.node.ArrayNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.checksum.Integrity;
 import dev.lockstep.colo.machine.BufferUse;
 import dev.lockstep.colo.machine.DiskState;
@@ -15,6 +13,8 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Locale;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.node.ArrayNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// A snapshot of a node's status, as `colo status --json` prints it.
 ///

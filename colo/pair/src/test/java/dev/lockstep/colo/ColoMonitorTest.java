@@ -6,8 +6,6 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.NullDevice;
 import dev.lockstep.block.quorum.QuorumEvent;
@@ -34,6 +32,8 @@ import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 class ColoMonitorTest {
     private static final Duration TIMEOUT = Duration.ofMinutes(1);
@@ -148,15 +148,15 @@ class ColoMonitorTest {
             Gate _ = pair.serve(inside, inside, new Buffers.Ram());
             JsonNode nodes = Json.parse(run("query-named-block-nodes", "{}"));
             JsonNode active = nodes.get(0);
-            assertEquals("active-disk", active.path("node-name").asText());
-            assertEquals("hidden-disk", nodes.get(1).path("node-name").asText());
-            assertEquals("ram", active.path("backing_file").asText());
+            assertEquals("active-disk", active.path("node-name").asString());
+            assertEquals("hidden-disk", nodes.get(1).path("node-name").asString());
+            assertEquals("ram", active.path("backing_file").asString());
             assertEquals(2, active.path("backing_file_depth").asInt());
             assertTrue(active.path("cache").path("no-flush").asBoolean());
             assertEquals(nodes.get(1).path("image"), active.path("image").path("backing-image"), nodes::toString);
             JsonNode disk = nodes.get(2);
-            assertEquals("secondary-disk", disk.path("node-name").asText());
-            assertEquals("raw", disk.path("drv").asText());
+            assertEquals("secondary-disk", disk.path("node-name").asString());
+            assertEquals("raw", disk.path("drv").asString());
             assertEquals(1 << 20, disk.path("image").path("virtual-size").asInt());
             assertEquals(0, disk.path("backing_file_depth").asInt());
             assertFalse(disk.has("backing_file"));
@@ -166,9 +166,9 @@ class ColoMonitorTest {
 
             pair.promote();
             nodes = Json.parse(run("query-named-block-nodes", "{}"));
-            assertEquals("vm1", nodes.get(0).path("node-name").asText());
-            assertEquals("quorum", nodes.get(0).path("drv").asText());
-            assertEquals("local", nodes.get(1).path("node-name").asText());
+            assertEquals("vm1", nodes.get(0).path("node-name").asString());
+            assertEquals("quorum", nodes.get(0).path("drv").asString());
+            assertEquals("local", nodes.get(1).path("node-name").asString());
         }
     }
 

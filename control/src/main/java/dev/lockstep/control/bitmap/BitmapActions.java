@@ -1,7 +1,5 @@
 package dev.lockstep.control.bitmap;
 
-import com.fasterxml.jackson.databind.node.ArrayNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Digests;
 import dev.lockstep.block.bitmap.Bitmapped;
@@ -27,6 +25,8 @@ import java.util.List;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
+import tools.jackson.databind.node.ArrayNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// The commands that edit and report the dirty bitmaps of nodes in use.
 ///

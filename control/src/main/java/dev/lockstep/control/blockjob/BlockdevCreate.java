@@ -2,7 +2,6 @@ package dev.lockstep.control.blockjob;
 
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.format.DiskFormat.Files.Writing;
 import dev.lockstep.block.graph.Access;
@@ -41,6 +40,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
 
 /// `blockdev-create`: a job that creates a file, or formats a node with an image.
 ///
@@ -378,7 +378,7 @@ public final class BlockdevCreate {
         boolean described = reference.isObject();
         Node node = described
                 ? nodes.open(JsonOptions.of(reference))
-                : names.node(null, names.nodeNameOf(reference.asText()));
+                : names.node(null, names.nodeNameOf(reference.asString()));
         return connect(node, described);
     }
 

@@ -1,11 +1,11 @@
 package dev.lockstep.control.command;
 
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.qmp.ArgumentType.Structure;
 import dev.lockstep.qmp.QmpException;
 import java.util.Locale;
 import java.util.function.Function;
+import tools.jackson.databind.node.ObjectNode;
 
 /// A type of transaction action, which is also available as a command.
 ///

@@ -1,10 +1,5 @@
 package dev.lockstep.control.command;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ArrayNode;
-import com.fasterxml.jackson.databind.node.BooleanNode;
-import com.fasterxml.jackson.databind.node.LongNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.open.Numbers;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Option.Text;
@@ -17,6 +12,11 @@ import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.Parameter;
 import java.util.List;
 import java.util.Map;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ArrayNode;
+import tools.jackson.databind.node.BooleanNode;
+import tools.jackson.databind.node.LongNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// Converts command-line options such as `size=1G writable=on addr.type=unix` to QMP arguments. The
 /// command's schema determines which strings become numbers or booleans.

@@ -1,10 +1,5 @@
 package dev.lockstep.control.command;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.BooleanNode;
-import com.fasterxml.jackson.databind.node.LongNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
-import com.fasterxml.jackson.databind.node.TextNode;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.image.JsonOptions;
 import dev.lockstep.qmp.ArgumentType;
@@ -26,6 +21,11 @@ import java.util.Locale;
 import java.util.Objects;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.BooleanNode;
+import tools.jackson.databind.node.LongNode;
+import tools.jackson.databind.node.ObjectNode;
+import tools.jackson.databind.node.StringNode;
 
 /// Maps a command's JSON arguments to a record: the component `nodeName` is the argument
 /// `node-name`. Components may be strings, numbers, booleans, enums, records, lists of these,
@@ -156,12 +156,12 @@ public final class ArgumentRecord<A extends Record> {
         return switch (value) {
             case JsonNode node -> node;
             case Record nested -> write(nested);
-            case Enum<?> constant -> TextNode.valueOf(label(constant));
+            case Enum<?> constant -> StringNode.valueOf(label(constant));
             case List<?> items ->
                 Json.array().addAll(items.stream().map(ArgumentRecord::json).toList());
             case Long number -> LongNode.valueOf(number);
             case Boolean flag -> BooleanNode.valueOf(flag);
-            default -> TextNode.valueOf((String) value);
+            default -> StringNode.valueOf((String) value);
         };
     }
 
@@ -265,7 +265,7 @@ public final class ArgumentRecord<A extends Record> {
         Class<?> plain = (Class<?>) type;
         if (plain.isEnum()) {
             return Stream.of(plain.getEnumConstants())
-                    .filter(each -> label((Enum<?>) each).equals(json.textValue()))
+                    .filter(each -> label((Enum<?>) each).equals(json.stringValue(null)))
                     .findFirst()
                     .orElseThrow();
         }
@@ -278,10 +278,10 @@ public final class ArgumentRecord<A extends Record> {
         if (plain.isRecord()) {
             TextFor member = plain.getAnnotation(TextFor.class);
             return of(plain.asSubclass(Record.class))
-                    .read(member != null && json.isTextual() ? Json.object().set(member.value(), json) : json);
+                    .read(member != null && json.isString() ? Json.object().set(member.value(), json) : json);
         }
         return switch (plain.getSimpleName()) {
-            case "String" -> Objects.requireNonNull(json.textValue());
+            case "String" -> Objects.requireNonNull(json.stringValue(null));
             case "long", "Long" -> json.longValue();
             default -> json.booleanValue();
         };

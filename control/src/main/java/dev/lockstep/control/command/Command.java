@@ -1,7 +1,5 @@
 package dev.lockstep.control.command;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.qmp.ArgumentType.Structure;
 import dev.lockstep.qmp.Caller;
 import dev.lockstep.qmp.CommandType;
@@ -12,6 +10,8 @@ import java.io.IOException;
 import java.io.UncheckedIOException;
 import java.util.Objects;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// Declares a QMP command. The argument record drives request validation, `query-qmp-schema`,
 /// completion and `docs/qmp.md`. The daemon, the pair, the hub and the agent use it.

@@ -1,8 +1,5 @@
 package dev.lockstep.control.disk;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ArrayNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.ImageFiles;
 import dev.lockstep.block.graph.Node;
@@ -21,6 +18,9 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.TreeSet;
 import java.util.concurrent.ConcurrentHashMap;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ArrayNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// The monitor commands behind `lockstep disk`.
 ///
@@ -90,7 +90,7 @@ public final class DiskCommands {
                             !ImageFiles.lostNames(server.graph(), image).isEmpty()));
             disk.putArray("jobs")
                     .addAll(allJobs.valueStream()
-                            .filter(job -> jobs.uses(job.path("id").asText(), chain))
+                            .filter(job -> jobs.uses(job.path("id").asString(), chain))
                             .toList());
             disk.put("export-name", export.export().name()).set("operation", operation);
             disks.computeIfAbsent(chain.getFirst(), _ -> disk)

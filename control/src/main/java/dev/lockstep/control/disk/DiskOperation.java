@@ -1,7 +1,5 @@
 package dev.lockstep.control.disk;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.open.BlankCheck;
 import dev.lockstep.control.job.JobCommands;
@@ -14,6 +12,8 @@ import java.util.Map;
 import java.util.concurrent.atomic.AtomicLong;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.LoggerFactory;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// The state of an operation on a disk, and the control of its job. It outlives the client that started it.
 final class DiskOperation implements BlankCheck.Observer {
@@ -54,7 +54,7 @@ final class DiskOperation implements BlankCheck.Observer {
             String cause = e instanceof IOException known ? FileErrors.describe(known) : e.toString();
             result.put("error", "cannot %s '%s': %s".formatted(type, request.disk(), cause));
             LoggerFactory.getLogger("lockstep.daemon")
-                    .warn("{}", result.path("error").asText());
+                    .warn("{}", result.path("error").asString());
         } finally {
             isRunning = false;
         }
@@ -129,7 +129,7 @@ final class DiskOperation implements BlankCheck.Observer {
         boolean isPrepared = false;
         long firstPassBytes = Long.MAX_VALUE;
         JsonNode job = job();
-        for (; !job.path("status").asText().equals("concluded"); job = job()) {
+        for (; !job.path("status").asString().equals("concluded"); job = job()) {
             firstPassBytes = Math.min(
                     firstPassBytes,
                     job.path("len").asLong() > 0 ? job.path("len").asLong() : Long.MAX_VALUE);
@@ -158,7 +158,7 @@ final class DiskOperation implements BlankCheck.Observer {
             checkCancelled();
             throw failure != null
                     ? failure
-                    : new IOException(job.path("error").asText()
+                    : new IOException(job.path("error").asString()
                             + ". The disk stays where it was; correct the cause, and repeat the command");
         } else if (images().equals(before)) {
             // `block-job-cancel` ends a ready job without an error.
@@ -173,7 +173,7 @@ final class DiskOperation implements BlankCheck.Observer {
     private JsonNode job() throws IOException, InterruptedException {
         return server.execute("query-block-jobs", Map.of())
                 .valueStream()
-                .filter(job -> job.path("device").asText().equals(id))
+                .filter(job -> job.path("device").asString().equals(id))
                 .findFirst()
                 .orElseThrow(() -> new IOException("another client has dismissed the job. Repeat the command"));
     }

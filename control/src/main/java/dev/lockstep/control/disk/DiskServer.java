@@ -1,6 +1,5 @@
 package dev.lockstep.control.disk;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.AtomicFile;
 import dev.lockstep.block.Urls;
 import dev.lockstep.block.graph.Graph;
@@ -29,6 +28,7 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.UUID;
 import java.util.stream.Stream;
+import tools.jackson.databind.JsonNode;
 
 /// The parts of a daemon that the operations on its disks use.
 ///

@@ -1,6 +1,5 @@
 package dev.lockstep.control.export;
 
-import com.fasterxml.jackson.databind.node.ArrayNode;
 import dev.lockstep.block.bitmap.DirtyBitmap;
 import dev.lockstep.block.filter.writethrough.WriteThroughDevice;
 import dev.lockstep.block.graph.Access;
@@ -34,6 +33,7 @@ import java.util.Objects;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ThreadLocalRandom;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.node.ArrayNode;
 
 /// The commands for exports and the NBD server.
 ///

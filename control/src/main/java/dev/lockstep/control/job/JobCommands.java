@@ -1,7 +1,5 @@
 package dev.lockstep.control.job;
 
-import com.fasterxml.jackson.databind.node.ArrayNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.copy.CopyControl.Side;
 import dev.lockstep.block.graph.Node;
@@ -34,6 +32,8 @@ import java.util.function.Predicate;
 import java.util.stream.Collectors;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
+import tools.jackson.databind.node.ArrayNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// The daemon's jobs and the commands that control them. Most commands exist twice: as `job-*`, and as the legacy
 /// `block-job-*`, which call the job ID `device`.

@@ -1,6 +1,5 @@
 package dev.lockstep.control.node;
 
-import com.fasterxml.jackson.databind.node.ArrayNode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.graph.Access;
 import dev.lockstep.block.graph.Change;
@@ -19,6 +18,7 @@ import dev.lockstep.qmp.QmpException;
 import java.util.List;
 import java.util.Optional;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.node.ArrayNode;
 
 /// The commands that query the graph and change a quorum's children.
 ///

@@ -1,7 +1,5 @@
 package dev.lockstep.control.node;
 
-import com.fasterxml.jackson.databind.node.ArrayNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.graph.EdgeReport;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
@@ -9,6 +7,8 @@ import dev.lockstep.qmp.Json;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import tools.jackson.databind.node.ArrayNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// Builds the reply of `x-debug-query-block-graph`: the nodes, their external users, and the edges
 /// with their permissions.

@@ -1,6 +1,5 @@
 package dev.lockstep.control.node;
 
-import com.fasterxml.jackson.databind.node.TextNode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.graph.Access;
 import dev.lockstep.block.graph.ClientWrites;
@@ -19,6 +18,7 @@ import java.util.List;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.node.StringNode;
 
 /// `human-monitor-command`, of whose commands only `qemu-io NODE "COMMAND"` is supported.
 ///
@@ -50,7 +50,7 @@ public final class HumanCommands {
                 "Runs a `lockstep io` command on a disk. Its output goes to the daemon's standard output."
                         + " The reply is an error message if the command could not be run, and otherwise empty.",
                 Line.class,
-                line -> TextNode.valueOf(run(line.commandLine()))));
+                line -> StringNode.valueOf(run(line.commandLine()))));
     }
 
     private String run(String line) throws InterruptedException, BlockException {

@@ -1,7 +1,5 @@
 package dev.lockstep.control.object;
 
-import com.fasterxml.jackson.databind.node.ArrayNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.file.FdSets;
 import dev.lockstep.block.file.FdSets.Member;
 import dev.lockstep.block.posix.Libc;
@@ -14,6 +12,8 @@ import java.util.List;
 import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.node.ArrayNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// The commands that receive file descriptors from clients over a Unix socket.
 ///

@@ -1,8 +1,5 @@
 package dev.lockstep.control.object;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ArrayNode;
-import com.fasterxml.jackson.databind.node.TextNode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.control.command.Argument;
@@ -16,6 +13,9 @@ import dev.lockstep.qmp.QmpException;
 import java.util.Arrays;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ArrayNode;
+import tools.jackson.databind.node.StringNode;
 
 /// The commands of QEMU's object model (QOM). An object's path is `/objects/ID`, or just its ID.
 ///
@@ -99,14 +99,14 @@ public final class QomCommands {
         String id = id(asked.path());
         ObjectType type = type(asked.path(), id);
         if (asked.property().equals("type")) {
-            return TextNode.valueOf(type.label());
+            return StringNode.valueOf(type.label());
         }
         checkProperty(type, asked.property());
         if (type == ObjectType.SECRET && asked.property().equals("data")) {
             throw new QmpException("Property 'secret.data' is not readable");
         }
         Option value = objects.property(id, asked.property());
-        return value == null ? TextNode.valueOf("") : JsonOptions.json(value);
+        return value == null ? StringNode.valueOf("") : JsonOptions.json(value);
     }
 
     private void set(Change asked) throws QmpException, BlockException {

@@ -1,6 +1,5 @@
 package dev.lockstep.control.quorum;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.format.FreshFile;
@@ -30,6 +29,7 @@ import java.util.List;
 import java.util.Objects;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
 
 /// Creates the image of a quorum's new child or a moved disk as a single file, with the settings of an existing one.
 ///
@@ -159,6 +159,6 @@ public record ChildFormatter(
     private static Options with(Options settings, String key, JsonNode value) {
         return value.isMissingNode()
                 ? settings
-                : settings.with(key, value.isBoolean() ? (value.asBoolean() ? "on" : "off") : value.asText());
+                : settings.with(key, value.isBoolean() ? (value.asBoolean() ? "on" : "off") : value.asString());
     }
 }

@@ -1,7 +1,5 @@
 package dev.lockstep.control.quorum;
 
-import com.fasterxml.jackson.databind.node.ArrayNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.graph.Access;
@@ -34,6 +32,8 @@ import java.util.List;
 import java.util.Map;
 import java.util.WeakHashMap;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.node.ArrayNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// The commands that report, verify and repair quorums.
 ///

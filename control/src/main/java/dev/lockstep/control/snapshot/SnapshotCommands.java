@@ -1,6 +1,5 @@
 package dev.lockstep.control.snapshot;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.format.Layer;
 import dev.lockstep.block.graph.Change;
@@ -24,6 +23,7 @@ import dev.lockstep.image.QcowFacts;
 import dev.lockstep.qmp.QmpException;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
 
 /// The commands for external snapshots (overlays) and internal qcow2 snapshots.
 ///

@@ -1,12 +1,12 @@
 package dev.lockstep.control.statistics;
 
-import com.fasterxml.jackson.databind.node.ArrayNode;
 import dev.lockstep.metrics.DiskHealth;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpServer;
 import java.util.Collection;
 import java.util.List;
+import tools.jackson.databind.node.ArrayNode;
 
 /// Statistics and health queries for a server that has fixed exports and no storage daemon.
 ///

@@ -1,7 +1,5 @@
 package dev.lockstep.control.statistics;
 
-import com.fasterxml.jackson.databind.node.ArrayNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.filter.throttle.ThrottleDevice;
 import dev.lockstep.block.graph.Gate;
@@ -28,6 +26,8 @@ import java.util.Collections;
 import java.util.List;
 import java.util.function.BiConsumer;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.node.ArrayNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// The commands for I/O statistics, latency histograms and write thresholds.
 ///

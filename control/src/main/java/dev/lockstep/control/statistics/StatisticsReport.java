@@ -1,7 +1,5 @@
 package dev.lockstep.control.statistics;
 
-import com.fasterxml.jackson.databind.node.ArrayNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
@@ -13,6 +11,8 @@ import dev.lockstep.qmp.Json;
 import java.util.EnumSet;
 import java.util.Set;
 import java.util.function.ToLongFunction;
+import tools.jackson.databind.node.ArrayNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// Builds the reply of `query-blockstats`. QEMU's counters for zoned and merged requests have no
 /// counterpart in Lockstep.

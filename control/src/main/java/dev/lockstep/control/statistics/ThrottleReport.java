@@ -1,9 +1,9 @@
 package dev.lockstep.control.statistics;
 
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.filter.throttle.Limits;
 import dev.lockstep.block.filter.throttle.Limits.Split;
 import dev.lockstep.block.filter.throttle.Rate;
+import tools.jackson.databind.node.ObjectNode;
 
 /// Reports a disk's I/O limits in `query-block`, with the argument names of
 /// `block_set_io_throttle`.

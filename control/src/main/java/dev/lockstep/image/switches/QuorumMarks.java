@@ -1,6 +1,5 @@
 package dev.lockstep.image.switches;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.SideFiles;
@@ -11,6 +10,7 @@ import java.util.ArrayList;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.LoggerFactory;
+import tools.jackson.databind.JsonNode;
 
 /// The copies of a quorum's record beside its children, which show that it is outdated after their paths have changed.
 /// No server follows them. Any other image has none.

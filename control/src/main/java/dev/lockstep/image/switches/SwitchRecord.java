@@ -1,7 +1,5 @@
 package dev.lockstep.image.switches;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.Digests;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.image.ImageText;
@@ -12,6 +10,8 @@ import java.nio.charset.StandardCharsets;
 import java.util.List;
 import java.util.stream.IntStream;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// States that a disk has left an image. `docs/design/switches.md` describes the fields.
 ///
@@ -114,20 +114,20 @@ public record SwitchRecord(ImagePlace image, Start start, boolean overwritten, C
         Options options = JsonOptions.of(json.path("options"));
         boolean readOnly = json.path("read-only").asBoolean();
         Current current = new Current(json.path("serial").asLong(), place(now), options, layers(now), readOnly);
-        Start start = new Start(json.path("server").asText(), layers(image));
+        Start start = new Start(json.path("server").asString(), layers(image));
         long modified = json.path("modified").asLong();
         return new SwitchRecord(place(image), start, json.path("overwritten").asBoolean(), current, modified);
     }
 
     private static ImagePlace place(JsonNode json) {
         return new ImagePlace(
-                json.path("given").asText(),
-                json.path("name").asText(),
-                json.path("identity").asText());
+                json.path("given").asString(),
+                json.path("name").asString(),
+                json.path("identity").asString());
     }
 
     private static List<String> layers(JsonNode json) {
-        return json.path("layers").valueStream().map(JsonNode::asText).toList();
+        return json.path("layers").valueStream().map(JsonNode::asString).toList();
     }
 
     private static long checksum(JsonNode json) {

@@ -1,6 +1,5 @@
 package dev.lockstep.image.switches;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.AtomicFile;
 import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.FileCalls;
@@ -34,6 +33,7 @@ import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.UnaryOperator;
 import java.util.stream.Stream;
 import org.slf4j.LoggerFactory;
+import tools.jackson.databind.JsonNode;
 
 /// Keeps each record in the state directory, where it outlives the image's drive, and in a mark beside the image,
 /// where other users and hosts find it. One copy suffices.
@@ -180,7 +180,7 @@ public record SwitchStore(List<Path> directories) {
 
     /// Whether a mark with this content is a copy of the file that a server has written.
     static boolean isCopy(Path mark, JsonNode json) throws IOException {
-        return !ImageIdentity.of(mark).equals(json.path("file").asText());
+        return !ImageIdentity.of(mark).equals(json.path("file").asString());
     }
 
     /// Whether an image has been copied together with its mark.
@@ -213,7 +213,7 @@ public record SwitchStore(List<Path> directories) {
     private Path serverDirectory(Path file) {
         try {
             String named =
-                    Files.isRegularFile(file) ? parse(file).path("directory").asText() : "";
+                    Files.isRegularFile(file) ? parse(file).path("directory").asString() : "";
             return named.isEmpty() ? directory() : Path.of(named);
         } catch (IOException | IllegalArgumentException _) {
             return directory();

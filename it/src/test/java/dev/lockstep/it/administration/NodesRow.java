@@ -3,9 +3,9 @@ package dev.lockstep.it.administration;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import java.io.IOException;
 import java.util.List;
+import tools.jackson.databind.JsonNode;
 
 /// What a pair and members share: a `colo node` on each site. The guest runs on the first site, which is the primary
 /// whenever the nodes are stopped.
@@ -63,13 +63,13 @@ abstract class NodesRow extends Row {
             List<JsonNode> all = sites.stream().map(NodesRow::status).toList();
             assertTrue(
                     all.stream()
-                            .allMatch(it -> it.path("state").asText().equals("running")
+                            .allMatch(it -> it.path("state").asString().equals("running")
                                     && it.path("inSync").asBoolean()
                                     && !it.hasNonNull("error")),
                     all::toString);
         });
         return sites.stream()
-                .filter(it -> status(it).path("role").asText().equals("primary"))
+                .filter(it -> status(it).path("role").asString().equals("primary"))
                 .findFirst()
                 .orElseThrow();
     }
@@ -109,7 +109,7 @@ abstract class NodesRow extends Row {
         write();
         site.createDevice(site.image(), randomBytes(LARGER_SIZE));
         start();
-        eventually(() -> assertTrue(status(site).path("advice").asText().contains("colo resync --force")));
+        eventually(() -> assertTrue(status(site).path("advice").asString().contains("colo resync --force")));
         lockstep("colo resync --force --monitor " + sites.getFirst().tcpMonitor());
         makePrimary(site);
         assertEquals(SIZE, read("nbd+unix:///vm1?socket=" + site.socket("guest")).length);

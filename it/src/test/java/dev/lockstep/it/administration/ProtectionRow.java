@@ -4,11 +4,11 @@ import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import java.io.IOException;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import tools.jackson.databind.JsonNode;
 
 /// What the rows of the agent and the hub share: one machine with one disk. Each row administers one end, while the
 /// other keeps running.
@@ -63,8 +63,8 @@ abstract class ProtectionRow extends Row {
             JsonNode machine = machine();
             JsonNode agent = query(agent().unixMonitor(), "query-agent");
             String both = machine + " " + agent;
-            assertEquals("protected", machine.path("state").asText(), both);
-            assertEquals("protected", agent.path("state").asText(), both);
+            assertEquals("protected", machine.path("state").asString(), both);
+            assertEquals("protected", agent.path("state").asString(), both);
             assertFalse(machine.hasNonNull("error") || both.contains("hub accept"), both);
         });
     }

@@ -2,10 +2,10 @@ package dev.lockstep.it.administration;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import java.io.IOException;
 import java.nio.file.Path;
 import java.util.List;
+import tools.jackson.databind.JsonNode;
 
 /// A quorum of two images on its server's host, and of an export. The site `b` is only a second drive of that host.
 final class QuorumRow extends Row {
@@ -62,7 +62,7 @@ final class QuorumRow extends Row {
         eventually(() -> {
             JsonNode children = query(server().unixMonitor(), "query-quorum");
             assertEquals(
-                    List.of("in-sync", "in-sync", "in-sync"), children.findValuesAsText("state"), children::toString);
+                    List.of("in-sync", "in-sync", "in-sync"), children.findValuesAsString("state"), children::toString);
         });
         lockstep("quorum status --monitor " + server().unixMonitor());
     }

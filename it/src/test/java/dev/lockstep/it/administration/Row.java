@@ -3,7 +3,6 @@ package dev.lockstep.it.administration;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.WriteFlag;
@@ -23,6 +22,7 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Random;
 import org.awaitility.core.ThrowingRunnable;
+import tools.jackson.databind.JsonNode;
 
 /// An installation of one part of Lockstep with a guest, and the model of the guest's disk.
 abstract class Row implements AutoCloseable {

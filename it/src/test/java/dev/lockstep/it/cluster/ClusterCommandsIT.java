@@ -5,7 +5,6 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Ports;
 import dev.lockstep.cluster.catalog.Catalog;
@@ -36,6 +35,7 @@ import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.extension.RegisterExtension;
 import org.junit.jupiter.api.extension.TestExecutionExceptionHandler;
 import org.junit.jupiter.api.io.TempDir;
+import tools.jackson.databind.JsonNode;
 
 /// Sets up three hosts and their etcd with `cluster init` and `cluster join`, and runs the commands against them.
 @NeedsPeers
@@ -226,13 +226,13 @@ class ClusterCommandsIT {
                 .output();
         assertTrue(limited.contains("Limits: 5000 IOPS, 1 GiB/s"), limited);
 
-        String primary = json("alpha", "volume status vm1").path("primary").asText();
+        String primary = json("alpha", "volume status vm1").path("primary").asString();
         assertEquals(
                 0, json("alpha", "cluster drain " + primary).path("primaries").asInt());
-        assertTrue(json("alpha", "volume status vm1").path("primary").isTextual());
+        assertTrue(json("alpha", "volume status vm1").path("primary").isString());
         assertEquals(
                 "active",
-                json("alpha", "cluster resume " + primary).path("mode").asText());
+                json("alpha", "cluster resume " + primary).path("mode").asString());
         run("alpha", "volume status vm1 --wait").expectSuccess();
         run("alpha", "volume delete vm2").expectSuccess();
         assertEquals(List.of("vm1"), volumeNames("alpha"));
@@ -271,14 +271,14 @@ class ClusterCommandsIT {
         await().atMost(TIMEOUT)
                 .until(() -> json("alpha", "snapshot schedule list")
                         .at("/0/runs/0/lastSuccess")
-                        .isTextual());
+                        .isString());
     }
 
     private void endSchedule() throws IOException {
         runGuide("lockstep snapshot schedule remove");
         for (JsonNode snapshot : json("alpha", "snapshot list")) {
-            assertEquals("schedule", snapshot.path("owner").asText());
-            run("alpha", "snapshot delete vm1@" + snapshot.path("name").asText())
+            assertEquals("schedule", snapshot.path("owner").asString());
+            run("alpha", "snapshot delete vm1@" + snapshot.path("name").asString())
                     .expectSuccess();
         }
     }
@@ -455,12 +455,14 @@ class ClusterCommandsIT {
     private List<String> volumeNames(String host) throws IOException {
         return json(host, "volume list")
                 .valueStream()
-                .map(volume -> volume.path("name").asText())
+                .map(volume -> volume.path("name").asString())
                 .toList();
     }
 
     private static List<String> members(JsonNode volume) {
-        return volume.path("members").findValuesAsText("host").stream().sorted().toList();
+        return volume.path("members").findValuesAsString("host").stream()
+                .sorted()
+                .toList();
     }
 
     private static void assertRejected(String cause, Peer.Result result) {

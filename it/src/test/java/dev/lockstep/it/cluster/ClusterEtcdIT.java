@@ -6,8 +6,6 @@ import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.cluster.ClusterStatus;
 import dev.lockstep.cluster.etcd.EtcdHealth;
@@ -29,6 +27,8 @@ import java.util.function.Predicate;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.io.TempDir;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// A cluster on an existing etcd with three members, TLS and a password.
 @NeedsPeers
@@ -88,7 +88,7 @@ class ClusterEtcdIT {
 
     private static void anAlarmIsAFault(TestCluster cluster) throws Exception {
         var client = cluster.service("a").store().etcd();
-        String member = client.call("kv/range", key()).at("/header/member_id").asText();
+        String member = client.call("kv/range", key()).at("/header/member_id").asString();
         JsonNode _ = client.call(
                 "maintenance/alarm",
                 Json.object().put("action", "ACTIVATE").put("alarm", "NOSPACE").put("memberID", member));

@@ -9,7 +9,6 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.it.Peer;
@@ -27,6 +26,7 @@ import java.util.regex.Pattern;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.io.TempDir;
+import tools.jackson.databind.JsonNode;
 
 /// Runs `cluster events` after a night of faults.
 @NeedsPeers
@@ -118,10 +118,10 @@ class ClusterEventsIT {
 
     private void filter(String lost, String spare) {
         JsonNode failovers = json(spare, "--kind failover --volume vm1 --host " + lost);
-        assertEquals("vm1", failovers.at("/events/0/volumes/0").asText(), failovers::toString);
+        assertEquals("vm1", failovers.at("/events/0/volumes/0").asString(), failovers::toString);
         assertEquals(
                 List.of("failover"),
-                failovers.findValuesAsText("kind").stream().distinct().toList());
+                failovers.findValuesAsString("kind").stream().distinct().toList());
         assertEquals(1, json(spare, "--volume vm0").path("events").size());
         assertEquals(0, json(spare, "--guest vm1").path("events").size());
         assertEquals(0, json(spare, "--until 1h").path("events").size());

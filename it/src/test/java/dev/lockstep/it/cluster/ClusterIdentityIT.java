@@ -9,7 +9,6 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Ports;
 import dev.lockstep.cluster.catalog.CatalogEdit;
@@ -29,6 +28,7 @@ import java.util.List;
 import java.util.Set;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import tools.jackson.databind.node.ObjectNode;
 
 /// Hosts that meet another volume with the same name, or a catalog of a later release.
 @NeedsPeers
@@ -55,7 +55,7 @@ class ClusterIdentityIT {
             }
             String history = away.execute("vm1", "colo-status", Json.object())
                     .path("pairId")
-                    .asText();
+                    .asString();
             cluster.join(cluster.configure("c", 0, "key", cluster.etcd.arbiterOptions()));
             link.cut();
             cluster.endLease("a");

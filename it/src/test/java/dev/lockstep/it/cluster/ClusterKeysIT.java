@@ -10,7 +10,6 @@ import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.SoakOnly;
@@ -47,6 +46,7 @@ import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.extension.RegisterExtension;
 import org.junit.jupiter.api.extension.TestExecutionExceptionHandler;
 import org.junit.jupiter.api.io.TempDir;
+import tools.jackson.databind.JsonNode;
 
 /// Rotates the key of a cluster of real processes, under a client that does not reconnect and must see no failure.
 @NeedsPeers
@@ -227,7 +227,7 @@ class ClusterKeysIT {
     private void returnHost(String host) {
         cluster.start(host);
         JsonNode _ =
-                cluster.awaitStatus(host, it -> it.path("fault").asText().contains("run `lockstep cluster invite`"));
+                cluster.awaitStatus(host, it -> it.path("fault").asString().contains("run `lockstep cluster invite`"));
         String output = cluster.setUp(host, joinCommand(cluster.setUp("alpha", "invite")))
                 .expectSuccess()
                 .output();

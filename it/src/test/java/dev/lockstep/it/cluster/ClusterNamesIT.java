@@ -7,7 +7,6 @@ import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.backup.Location;
 import dev.lockstep.backup.Repository;
 import dev.lockstep.block.NeedsPeers;
@@ -25,6 +24,7 @@ import java.util.Set;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import tools.jackson.databind.JsonNode;
 
 /// The longest names of volumes, snapshots and hosts, in each part that stores or sends them.
 @NeedsPeers
@@ -89,8 +89,8 @@ class ClusterNamesIT {
             assertTrue(Files.exists(VhostSockets.of(nbdSocket, "42")));
 
             JsonNode status = Json.parse(run(cluster.config(survivor), "volume status 42 --json"));
-            assertEquals("42", status.path("name").textValue());
-            assertTrue(Set.copyOf(HOSTS).contains(status.path("primary").asText()));
+            assertEquals("42", status.path("name").stringValue(null));
+            assertTrue(Set.copyOf(HOSTS).contains(status.path("primary").asString()));
         }
     }
 }

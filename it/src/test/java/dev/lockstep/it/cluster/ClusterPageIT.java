@@ -5,9 +5,6 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ArrayNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.SoakOnly;
 import dev.lockstep.cluster.ClusterClient;
@@ -39,6 +36,9 @@ import java.util.concurrent.locks.LockSupport;
 import java.util.stream.IntStream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ArrayNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// Operates the page of a real cluster in a browser, and compares it with the commands and the metrics.
 @NeedsPeers
@@ -260,7 +260,7 @@ class ClusterPageIT {
         JsonNode counters = cluster.monitor("bravo").execute("query-blockstats", Json.object());
         assertTrue(
                 counters.valueStream()
-                        .anyMatch(it -> it.path("device").asText().equals("db")
+                        .anyMatch(it -> it.path("device").asString().equals("db")
                                 && it.at("/stats/wr_operations").asLong() > 0),
                 counters::toString);
         TestCluster.assertRejected(

@@ -1,6 +1,5 @@
 package dev.lockstep.it.cluster;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.cluster.simulation.etcd.EtcdContract;
 import dev.lockstep.colo.arbiter.EtcdClient;
@@ -10,6 +9,7 @@ import java.io.IOException;
 import java.nio.file.Path;
 import java.time.Duration;
 import org.junit.jupiter.api.io.TempDir;
+import tools.jackson.databind.JsonNode;
 
 /// Shows that a real etcd behaves as the simulated one does.
 @NeedsPeers

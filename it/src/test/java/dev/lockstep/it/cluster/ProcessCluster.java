@@ -3,7 +3,6 @@ package dev.lockstep.it.cluster;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.Ports;
 import dev.lockstep.it.Lockstep;
 import dev.lockstep.it.Monitor;
@@ -18,6 +17,7 @@ import java.util.Map;
 import java.util.Objects;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.function.Predicate;
+import tools.jackson.databind.JsonNode;
 
 /// Hosts that `cluster init` and `cluster join` have set up without systemd. Each service and each member of etcd is
 /// a process. A host's address follows from the first letter of its name.

@@ -6,7 +6,6 @@ import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Seeds;
@@ -26,6 +25,7 @@ import java.util.Random;
 import org.junit.jupiter.api.AutoClose;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import tools.jackson.databind.JsonNode;
 
 /// Runs three hosts with the [Shipped] JVM options through a failover and a resync.
 @NeedsPeers
@@ -103,7 +103,7 @@ class ShippedClusterIT {
     private String awaitSettled(String host) {
         JsonNode status =
                 cluster.awaitStatus(host, it -> it.at("/volumes/0/settled").asBoolean());
-        return status.at("/volumes/0/primary").asText();
+        return status.at("/volumes/0/primary").asString();
     }
 
     private RemoteDevice open(String host) throws IOException {

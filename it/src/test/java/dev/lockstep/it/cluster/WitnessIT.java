@@ -4,7 +4,6 @@ import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Seeds;
@@ -25,6 +24,7 @@ import java.util.stream.Collectors;
 import org.junit.jupiter.api.AutoClose;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import tools.jackson.databind.JsonNode;
 
 /// Two storage hosts and a witness, each with a real member of etcd, set up as in `docs/cluster.md`.
 @NeedsPeers
@@ -78,7 +78,7 @@ class WitnessIT {
                     survivor, it -> it.at("/volumes/0/settled").asBoolean());
             assertEquals(
                     Set.of("alpha", "bravo"),
-                    Set.copyOf(settled.at("/volumes/0/members").findValuesAsText("host")));
+                    Set.copyOf(settled.at("/volumes/0/members").findValuesAsString("host")));
         }
     }
 }

@@ -4,11 +4,11 @@ import static dev.lockstep.it.combination.Dimension.ENDING;
 import static dev.lockstep.it.combination.Dimension.OPERATION;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import java.nio.file.Path;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import tools.jackson.databind.JsonNode;
 
 /// An agent and its hub. A checkpoint is a named recovery point.
 final class AgentStack extends Stack {
@@ -65,7 +65,7 @@ final class AgentStack extends Stack {
     private String mark() throws Exception {
         Server.await(
                 "a protected machine",
-                () -> server.query("query-agent").path("state").asText().equals("protected"));
+                () -> server.query("query-agent").path("state").asString().equals("protected"));
         String name = "point" + marks++;
         hub.execute("hub-mark", "{'machine':'top','name':'%s'}", name);
         points.put(name, guest.model.copy());
@@ -81,7 +81,7 @@ final class AgentStack extends Stack {
         scenario.expect("the source's image", image, guest.model.copy());
         JsonNode reply = hub.execute("hub-recover", "{'machine':'top','at':'%s'}", point);
         guest = scenario.connect(
-                reply.path("disks").path(0).asText(), points.get(point).copy());
+                reply.path("disks").path(0).asString(), points.get(point).copy());
     }
 
     @Override
@@ -103,7 +103,7 @@ final class AgentStack extends Stack {
         }
         if (chosen.is(ENDING, "full-disk")) {
             // A full hub may delete its oldest recovery points. The check fails if a later one is missing.
-            List<String> listed = hub.execute("hub-points", "{'machine':'top'}").findValuesAsText("name");
+            List<String> listed = hub.execute("hub-points", "{'machine':'top'}").findValuesAsString("name");
             List<String> deleted = points.keySet().stream()
                     .takeWhile(name -> !listed.contains(name))
                     .toList();

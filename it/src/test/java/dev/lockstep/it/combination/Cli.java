@@ -2,7 +2,6 @@ package dev.lockstep.it.combination;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.Host;
 import dev.lockstep.cli.Main;
 import dev.lockstep.cli.server.ServerProcess;
@@ -16,6 +15,7 @@ import java.lang.reflect.Method;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.function.Consumer;
+import tools.jackson.databind.node.ObjectNode;
 
 /// Runs command lines of the program in this JVM, one at a time. Spaces separate the arguments.
 final class Cli {

@@ -3,9 +3,9 @@ package dev.lockstep.it.combination;
 import static dev.lockstep.it.combination.Dimension.SECOND;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.node.ObjectNode;
 
 /// The secondary of `docs/colo-qmp.md`. A second client writes to the target disk, as the primary does.
 final class ColoStack extends DaemonStack {
@@ -84,7 +84,7 @@ final class ColoStack extends DaemonStack {
     }
 
     private String state() throws Exception {
-        return server.query("query-replication").path(0).path("state").asText();
+        return server.query("query-replication").path(0).path("state").asString();
     }
 
     @Override

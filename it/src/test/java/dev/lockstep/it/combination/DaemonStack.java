@@ -5,11 +5,11 @@ import static dev.lockstep.it.combination.Dimension.COPY_ON_READ;
 import static dev.lockstep.it.combination.Dimension.SECOND;
 import static dev.lockstep.it.combination.Dimension.STACK;
 
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
 import java.util.stream.Collectors;
+import tools.jackson.databind.node.ObjectNode;
 
 /// A storage daemon that exports an image, a slice of one, or a quorum.
 class DaemonStack extends Stack {

@@ -10,7 +10,6 @@ import static dev.lockstep.it.combination.Dimension.STORAGE;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.Host;
 import dev.lockstep.image.switches.SwitchStore;
 import java.io.IOException;
@@ -22,6 +21,7 @@ import java.util.concurrent.FutureTask;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
 import java.util.stream.Stream;
+import tools.jackson.databind.JsonNode;
 
 /// A server process that crashes during a command of `lockstep disk`. It always restarts with its first command line.
 final class DiskStack extends DaemonStack {
@@ -80,7 +80,7 @@ final class DiskStack extends DaemonStack {
         String merge = chosen.is(STORAGE, "used-device", "nbd") ? "merge --force" : "merge";
         interruptAndRepeat(
                 intoBacking
-                        ? merge + " --base " + disk().at("/chain/2/filename").asText()
+                        ? merge + " --base " + disk().at("/chain/2/filename").asString()
                         : merge,
                 length);
     }
@@ -147,7 +147,7 @@ final class DiskStack extends DaemonStack {
         }
         assertResult(chainLength);
         for (JsonNode file : disk().at("/operation/deletable")) {
-            scenario.storage.delete(file.asText());
+            scenario.storage.delete(file.asString());
         }
         try (Stream<Path> files = Files.list(scenario.drive.root)) {
             assertEquals(
@@ -198,8 +198,8 @@ final class DiskStack extends DaemonStack {
     private void assertResult(int chainLength) throws Exception {
         JsonNode chain = disk().path("chain");
         JsonNode file = image.node().path("file");
-        String expected = file.path("filename").asText(file.at("/server/path").asText());
-        assertEquals(expected, chain.at("/0/filename").asText().replaceFirst(".*socket=", ""), chain::toString);
+        String expected = file.path("filename").asString(file.at("/server/path").asString());
+        assertEquals(expected, chain.at("/0/filename").asString().replaceFirst(".*socket=", ""), chain::toString);
         assertEquals(chainLength, chain.size(), chain::toString);
     }
 

@@ -5,8 +5,8 @@ import static dev.lockstep.it.combination.Dimension.COPY_ON_READ;
 import static dev.lockstep.it.combination.Dimension.DETECT_ZEROES;
 import static dev.lockstep.it.combination.Dimension.DISCARD;
 
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import java.util.List;
+import tools.jackson.databind.node.ObjectNode;
 
 /// A stored disk, as a user names it.
 ///
@@ -19,7 +19,7 @@ record Image(String name, ObjectNode node, boolean portable) {
     }
 
     String format() {
-        return node.get("driver").asText();
+        return node.get("driver").asString();
     }
 
     /// Returns the arguments that open the image in `img`.

@@ -12,7 +12,6 @@ import static dev.lockstep.it.combination.Dimension.VARIANT;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.Host;
 import dev.lockstep.block.Rounds;
 import dev.lockstep.image.NewImage;
@@ -29,6 +28,7 @@ import java.util.Set;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.node.ObjectNode;
 
 /// Creates and reads the images of a case with `lockstep img`.
 final class Images {

@@ -9,10 +9,10 @@ import static dev.lockstep.it.combination.Dimension.SECOND;
 import static dev.lockstep.it.combination.Dimension.STORAGE;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.open.Formats;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
+import tools.jackson.databind.JsonNode;
 
 /// Takes snapshots and runs block jobs while the guest writes.
 final class Jobs {
@@ -193,25 +193,25 @@ final class Jobs {
     private void finish() throws Exception {
         await("pending");
         server.execute("job-finalize", "{'id':'job'}");
-        assertEquals("", await("concluded").path("error").asText(), "the job's error");
+        assertEquals("", await("concluded").path("error").asString(), "the job's error");
         server.execute("job-dismiss", "{'id':'job'}");
     }
 
     private JsonNode await(String status) throws Exception {
         Server.await(
-                "a job that is " + status, () -> job().path("status").asText().matches(status + "|concluded"));
+                "a job that is " + status, () -> job().path("status").asString().matches(status + "|concluded"));
         JsonNode job = job();
         if (!status.equals("concluded") && job.has("error")) {
             throw new IOException("the job has failed: " + job);
         }
-        assertEquals(status, job.path("status").asText(), job::toString);
+        assertEquals(status, job.path("status").asString(), job::toString);
         return job;
     }
 
     private JsonNode job() throws Exception {
         return server.query("query-jobs")
                 .valueStream()
-                .filter(it -> it.path("id").asText().equals("job"))
+                .filter(it -> it.path("id").asString().equals("job"))
                 .findAny()
                 .orElseThrow();
     }

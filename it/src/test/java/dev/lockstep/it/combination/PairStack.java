@@ -4,13 +4,13 @@ import static dev.lockstep.it.combination.Dimension.ENDING;
 import static dev.lockstep.it.combination.Dimension.SECOND;
 import static dev.lockstep.it.combination.Dimension.STACK;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.List;
 import java.util.Optional;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
 
 /// Two nodes of `colo node`. The secondary starts with other data, in the second format.
 final class PairStack extends Stack {
@@ -139,8 +139,8 @@ final class PairStack extends Stack {
         }
         JsonNode status = stopping.query("colo-status");
         if (stopping.equals(primary)) {
-            hasPrimaryFailed = status.path("disk").asText().equals("failed");
-        } else if (hasPrimaryFailed && status.path("role").asText().equals("primary")) {
+            hasPrimaryFailed = status.path("disk").asString().equals("failed");
+        } else if (hasPrimaryFailed && status.path("role").asString().equals("primary")) {
             Server.await(
                     "the end of the failover",
                     () -> !state(secondary).equals("failing-over")
@@ -196,6 +196,6 @@ final class PairStack extends Stack {
     }
 
     private static String state(Server node) throws Exception {
-        return node.query("colo-status").path("state").asText();
+        return node.query("colo-status").path("state").asString();
     }
 }

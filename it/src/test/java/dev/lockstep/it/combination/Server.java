@@ -1,7 +1,5 @@
 package dev.lockstep.it.combination;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.Host;
 import dev.lockstep.cli.server.ServerProcess;
 import dev.lockstep.nbd.Address;
@@ -15,6 +13,8 @@ import java.util.concurrent.Callable;
 import java.util.concurrent.FutureTask;
 import org.awaitility.Awaitility;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// A server of any kind, in this JVM or in a process of its own. It can be started again after a stop.
 final class Server implements AutoCloseable {

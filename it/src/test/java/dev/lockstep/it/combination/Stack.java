@@ -8,12 +8,12 @@ import static dev.lockstep.it.combination.Dimension.SIZE;
 import static dev.lockstep.it.combination.Dimension.STACK;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.Rounds;
 import java.io.IOException;
 import java.util.Arrays;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.node.ObjectNode;
 
 /// The servers and nodes between a guest and its images.
 abstract class Stack {

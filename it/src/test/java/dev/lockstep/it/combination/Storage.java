@@ -3,7 +3,6 @@ package dev.lockstep.it.combination;
 import static dev.lockstep.it.combination.Dimension.STORAGE;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.Host;
 import dev.lockstep.qmp.Json;
@@ -14,6 +13,7 @@ import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
+import tools.jackson.databind.node.ObjectNode;
 
 /// The files, block devices or NBD exports of a case. All keep their data on the drive.
 final class Storage implements AutoCloseable {
@@ -91,7 +91,7 @@ final class Storage implements AutoCloseable {
         StringBuilder text = new StringBuilder("quorum:2/3");
         ObjectNode node = quorum(name);
         if (node.has("state")) {
-            text.append(",state=").append(node.get("state").asText());
+            text.append(",state=").append(node.get("state").asString());
         }
         for (int i = 0; i < 3; i++) {
             Location child = allocate(name + i, capacityBytes);

@@ -5,7 +5,6 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.SoakSource;
@@ -31,6 +30,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
+import tools.jackson.databind.JsonNode;
 
 /// Tests manual replication as QEMU's documentation describes it, with the `replication` driver on both nodes
 /// controlled by monitor commands.
@@ -207,7 +207,7 @@ class ReplicationIT {
     private static void awaitCommit(Monitor monitor) {
         await().atMost(Duration.ofMinutes(1))
                 .until(() -> !monitor.execute("query-named-block-nodes", "{\"flat\": true}")
-                        .findValuesAsText("drv")
+                        .findValuesAsString("drv")
                         .contains("qcow2"));
         assertFalse(
                 status(monitor).path("error").asBoolean(), () -> status(monitor).toString());

@@ -5,7 +5,6 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.block.Pending;
@@ -35,6 +34,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
+import tools.jackson.databind.JsonNode;
 
 /// Stalls the targets of jobs, with a frozen file system or a stopped NBD server, and checks that the guest, a
 /// cancellation, a switchover and a shutdown do not wait for them. The targets stay stalled until a test has ended.
@@ -74,7 +74,7 @@ class StalledTargetIT {
         targets.forEach(target -> monitor.execute("blockdev-add", target));
         String disk = monitor.execute("query-block-exports", "{}")
                 .findPath("node-name")
-                .asText();
+                .asString();
         startReadyMirror(monitor, disk);
         stall.run();
         // A server that hangs cannot show that its export is blank.
@@ -111,7 +111,7 @@ class StalledTargetIT {
         monitor.execute("blockdev-add", targets.getFirst());
         String disk = monitor.execute("query-block-exports", "{}")
                 .findPath("node-name")
-                .asText();
+                .asString();
         stall.run();
         startJob(monitor, BACKUP, "backup", disk, "'cbw-timeout': 0, 'force': " + (storage == Storage.NBD));
         Pending write = waitingWrite(connect(server));
@@ -242,16 +242,16 @@ class StalledTargetIT {
                 .until(
                         () -> monitor.execute("query-jobs", "{}")
                                 .valueStream()
-                                .filter(job -> job.path("id").asText().equals(id))
+                                .filter(job -> job.path("id").asString().equals(id))
                                 .findFirst()
                                 .orElseThrow(),
-                        (JsonNode job) -> job.path("status").asText().equals("concluded"))
+                        (JsonNode job) -> job.path("status").asString().equals("concluded"))
                 .path("error")
-                .asText();
+                .asString();
     }
 
     private static boolean hasJobFilter(Monitor monitor) {
-        List<String> drivers = monitor.execute("query-named-block-nodes", "{}").findValuesAsText("drv");
+        List<String> drivers = monitor.execute("query-named-block-nodes", "{}").findValuesAsString("drv");
         return drivers.contains("mirror_top") || drivers.contains("copy-before-write");
     }
 

@@ -3,7 +3,6 @@ package dev.lockstep.it.daemon;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.it.Debian13;
 import dev.lockstep.it.Guest;
@@ -22,6 +21,7 @@ import java.util.TreeSet;
 import java.util.concurrent.TimeUnit;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import tools.jackson.databind.JsonNode;
 
 /// Compares `lockstep daemon` with qemu-storage-daemon, and changes its graph under load.
 @NeedsPeers
@@ -112,7 +112,7 @@ class StorageDaemonIT {
     private Set<String> commands(String program) throws Exception {
         try (StorageDaemon daemon = StorageDaemon.start(directory, program);
                 Monitor monitor = daemon.monitor()) {
-            return new TreeSet<>(monitor.execute("query-commands", "{}").findValuesAsText("name"));
+            return new TreeSet<>(monitor.execute("query-commands", "{}").findValuesAsString("name"));
         }
     }
 
@@ -130,7 +130,7 @@ class StorageDaemonIT {
             Guest.run(uri, "write -P 5 1000 3000", "flush", "read -P 5 1000 3000");
             play(monitor, END, outcomes);
             long deleted = monitor.events().stream()
-                    .filter(event -> event.path("event").asText().equals("BLOCK_EXPORT_DELETED"))
+                    .filter(event -> event.path("event").asString().equals("BLOCK_EXPORT_DELETED"))
                     .count();
             outcomes.add("exports deleted: " + deleted);
             monitor.execute("quit", "{}");
@@ -147,7 +147,7 @@ class StorageDaemonIT {
             String command = line.substring(0, line.indexOf(' '));
             JsonNode reply = monitor.attempt(command, line.substring(command.length()));
             JsonNode error = reply.path("error").path("class");
-            outcomes.add(line + ": " + (error.isMissingNode() ? "done" : error.asText()));
+            outcomes.add(line + ": " + (error.isMissingNode() ? "done" : error.asString()));
         }
     }
 
@@ -266,7 +266,7 @@ class StorageDaemonIT {
                             .formatted(
                                     monitor.execute("query-block", "{}")
                                             .at("/0/inserted/node-name")
-                                            .asText(),
+                                            .asString(),
                                     disk));
             Guest.run(server.uri(), "read -P 1 0 4k", "discard 0 64k", "read -P 0 0 64k");
             Guest.run(server.uri(), "write -P 1 0 4k");

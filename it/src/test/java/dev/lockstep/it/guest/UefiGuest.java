@@ -3,14 +3,14 @@ package dev.lockstep.it.guest;
 import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.it.Host;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.io.UncheckedIOException;
 import java.util.Base64;
 import java.util.List;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// A q35 guest from virt-install on [Hosts], with UEFI, a TPM, a CD-ROM and qemu-guest-agent: `it/rigs/uefi-guest`.
 ///
@@ -102,7 +102,7 @@ record UefiGuest(String name) {
         request.putObject("arguments").put("pid", pid);
         JsonNode status = result(host.eventually(agent(request) + " | grep '\"exited\":true'"));
         String output =
-                new String(Base64.getDecoder().decode(status.path("out-data").asText()), UTF_8).strip();
+                new String(Base64.getDecoder().decode(status.path("out-data").asString()), UTF_8).strip();
         assertEquals(0, status.path("exitcode").asInt(-1), output);
         return output;
     }

@@ -5,7 +5,6 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
@@ -32,6 +31,7 @@ import java.util.Random;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import tools.jackson.databind.JsonNode;
 
 /// Kills the agent and the hub while a guest is writing.
 @NeedsRoot
@@ -208,8 +208,8 @@ class AgentIT {
     private void checkFileSystems() throws IOException {
         try (Monitor hub = new Monitor("unix:" + directory.resolve("hub.mon"))) {
             for (JsonNode point : hub.execute("hub-points", "{\"machine\": \"vm1\"}")) {
-                String name = point.get("name").asText();
-                String recoveryPoint = name.isEmpty() ? point.get("time").asText() : name;
+                String name = point.get("name").asString();
+                String recoveryPoint = name.isEmpty() ? point.get("time").asString() : name;
                 Files.write(
                         directory.resolve("then.raw"),
                         read("V1@" + recoveryPoint).array());
@@ -283,7 +283,7 @@ class AgentIT {
         try (Monitor agent = new Monitor("unix:" + directory.resolve("vm1.mon"))) {
             await().atMost(Duration.ofMinutes(1)).until(() -> {
                 JsonNode status = agent.execute("query-agent", "{}");
-                return status.get("state").asText().equals("protected");
+                return status.get("state").asString().equals("protected");
             });
         }
     }

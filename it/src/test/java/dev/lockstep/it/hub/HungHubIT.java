@@ -41,7 +41,7 @@ class HungHubIT extends HungFilesFixture {
         protect(directory, files.root, Ports.free());
         hangUnderWrites(uri("vm1", "V1")).verify();
         eventually(() ->
-                assertEquals(List.of("behind"), query("hub.mon", "hub-status").findValuesAsText("state")));
+                assertEquals(List.of("behind"), query("hub.mon", "hub-status").findValuesAsString("state")));
         awaitAgent("behind");
         files.thaw();
         awaitAgent("protected");
@@ -71,6 +71,6 @@ class HungHubIT extends HungFilesFixture {
 
     private void awaitAgent(String state) {
         eventually(() -> assertEquals(
-                state, query("qmp.sock", "query-agent").get("state").asText()));
+                state, query("qmp.sock", "query-agent").get("state").asString()));
     }
 }

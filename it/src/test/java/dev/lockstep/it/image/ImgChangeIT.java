@@ -4,9 +4,6 @@ import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.ObjectMapper;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Rounds;
 import dev.lockstep.it.Lockstep;
@@ -21,6 +18,9 @@ import java.util.ArrayList;
 import java.util.List;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.ObjectMapper;
+import tools.jackson.databind.node.ObjectNode;
 
 /// Compares `lockstep img bitmap`, `amend` and `resize` with qemu-img on identically created images.
 @NeedsPeers
@@ -180,7 +180,7 @@ class ImgChangeIT {
                 qemuImg("map theirs.qcow2").output().lines().count(),
                 qemuImg("map ours.qcow2").output().lines().count());
         both("snapshot -c tuesday" + filtered);
-        assertEquals("tuesday", facts("ours.qcow2").at("/snapshots/0/name").asText());
+        assertEquals("tuesday", facts("ours.qcow2").at("/snapshots/0/name").asString());
     }
 
     @Test

@@ -6,7 +6,6 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.block.Ports;
 import dev.lockstep.block.Seeds;
@@ -37,6 +36,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.EnumSource;
+import tools.jackson.databind.JsonNode;
 
 /// Tests a pair that uses etcd as its failover arbiter. [PairSituationsIT] covers host and network faults.
 @NeedsRoot
@@ -106,8 +106,8 @@ class ArbiterIT {
 
         boolean is(String role, String state) {
             JsonNode status = Pair.status(address());
-            return status.get("role").asText().equals(role)
-                    && status.get("state").asText().equals(state);
+            return status.get("role").asString().equals(role)
+                    && status.get("state").asString().equals(state);
         }
 
         void awaitPrimary() {
@@ -154,7 +154,8 @@ class ArbiterIT {
             a.node.kill9();
             String reason = "because the fence command did not fence the primary: exit status 1";
             await().atMost(TIMEOUT)
-                    .until(() -> Pair.status(b.address()).get("error").asText().contains(reason));
+                    .until(() ->
+                            Pair.status(b.address()).get("error").asString().contains(reason));
             assertTrue(b.is("secondary", "degraded"), b.node::toString);
             Files.createFile(fenced);
             b.awaitPrimary();

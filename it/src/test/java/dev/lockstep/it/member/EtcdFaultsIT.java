@@ -155,7 +155,7 @@ class EtcdFaultsIT {
         String member = Json.parse(etcd.control("get x -w json"))
                 .path("header")
                 .path("member_id")
-                .asText();
+                .asString();
         try (HttpClient http = HttpClient.newHttpClient()) {
             HttpRequest raise = HttpRequest.newBuilder(
                             URI.create("http://127.0.0.1:%d/v3/maintenance/alarm".formatted(etcd.port())))

@@ -95,7 +95,7 @@ class MemberDataIT {
     @Test
     void the_primarys_copy_is_repaired_and_only_a_failed_rewrite_fails_its_disk() throws Exception {
         List<String> graph =
-                node("a").execute("query-named-block-nodes", Json.object()).findValuesAsText("node-name");
+                node("a").execute("query-named-block-nodes", Json.object()).findValuesAsString("node-name");
         assertTrue(graph.containsAll(List.of("vm1", "local", "remote-b", "remote-c")), graph::toString);
 
         // The primary computes missing checksums in the background, and would repair a block that lacks one.

@@ -1,6 +1,5 @@
 package dev.lockstep.it.member;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.it.Drives;
 import dev.lockstep.it.FlushingGuest;
 import dev.lockstep.it.Lockstep;
@@ -14,6 +13,7 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.Objects;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
 
 /// A host that keeps a copy of the volume `vm1`: a network namespace on a switch, a drive of [Drives], and a node.
 final class MemberHost implements AutoCloseable {

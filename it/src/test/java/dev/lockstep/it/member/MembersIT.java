@@ -5,7 +5,6 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.SoakOnly;
@@ -48,6 +47,7 @@ import org.junit.jupiter.api.TestMethodOrder;
 import org.junit.jupiter.api.extension.AfterTestExecutionCallback;
 import org.junit.jupiter.api.extension.RegisterExtension;
 import org.junit.jupiter.api.io.TempDir;
+import tools.jackson.databind.JsonNode;
 
 /// Runs three members with TLS and etcd, each a [MemberHost], through faults and changes while a client writes.
 ///
@@ -263,7 +263,7 @@ class MembersIT {
         try (Load load = new Load(victim.uri())) {
             victim.drives.run("fail data");
             await().atMost(TIMEOUT)
-                    .until(() -> victim.status().path("role").asText().equals("secondary"));
+                    .until(() -> victim.status().path("role").asString().equals("secondary"));
             load.finish(without(victim));
         } finally {
             victim.drives.run("repair data");
@@ -283,7 +283,7 @@ class MembersIT {
             awaitInSync(without(away));
             load.awaitWrites();
             victim.cutPower();
-            await().atMost(TIMEOUT).until(() -> last.status().path("holdReason").isTextual());
+            await().atMost(TIMEOUT).until(() -> last.status().path("holdReason").isString());
             assertHas(last.run("colo status vm1").expectSuccess().output(), "writes      wait for ");
             away.start();
             load.finish(without(victim));
@@ -415,7 +415,7 @@ class MembersIT {
                     List<JsonNode> all =
                             expected.stream().map(MemberHost::status).toList();
                     List<JsonNode> primaries = all.stream()
-                            .filter(status -> status.path("role").asText().equals("primary"))
+                            .filter(status -> status.path("role").asString().equals("primary"))
                             .toList();
                     assertEquals(1, primaries.size(), all::toString);
                     assertEquals(
@@ -425,9 +425,9 @@ class MembersIT {
                                     .path("members")
                                     .valueStream()
                                     .collect(Collectors.toMap(
-                                            member -> member.path("name").asText(),
-                                            member -> member.path("state").asText() + " "
-                                                    + member.path("promotable").asText())),
+                                            member -> member.path("name").asString(),
+                                            member -> member.path("state").asString() + " "
+                                                    + member.path("promotable").asString())),
                             all::toString);
                     primary = expected.get(all.indexOf(primaries.getFirst()));
                 });

@@ -116,7 +116,7 @@ final class NodeHostIT {
         writeAndRead(writer, reader);
         assertEquals(
                 "client",
-                from.execute("vm1", "colo-status", Json.object()).path("role").asText());
+                from.execute("vm1", "colo-status", Json.object()).path("role").asString());
 
         to.stopReplica("vm1");
         writeAndRead(writer, reader);
@@ -411,7 +411,7 @@ final class NodeHostIT {
                     "primary",
                     host.execute("query-volumes", Json.object(), TIMEOUT)
                             .at("/0/role")
-                            .asText());
+                            .asString());
         }
         until(() -> connect(hosts.get(2), "vm1").size() == 2 * DISK_BYTES);
         assertEquals(

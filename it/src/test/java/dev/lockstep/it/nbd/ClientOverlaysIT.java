@@ -127,7 +127,7 @@ class ClientOverlaysIT extends OnDemandFixture {
         awaitExports("disk", "ip-127.0.0.1", "ip-127.0.0.1#2");
         try (Monitor monitor = monitor()) {
             List<String> drivers =
-                    monitor.execute("query-named-block-nodes", "{}").findValuesAsText("drv");
+                    monitor.execute("query-named-block-nodes", "{}").findValuesAsString("drv");
             assertEquals(1, drivers.stream().filter("file"::equals).count(), drivers::toString);
         }
         first.close();
@@ -486,7 +486,7 @@ class ClientOverlaysIT extends OnDemandFixture {
         assertEquals(BlockException.Kind.NO_SPACE, error.kind());
         assertTrue(end[0] > 1 << 20 && end[0] <= 2 << 20, () -> "full at " + end[0]);
         try (Monitor monitor = monitor()) {
-            List<String> health = monitor.execute("query-disk-health", "{}").findValuesAsText("healthy");
+            List<String> health = monitor.execute("query-disk-health", "{}").findValuesAsString("healthy");
             assertEquals(List.of("true", "true"), health);
         }
         write(full, 0, 3);

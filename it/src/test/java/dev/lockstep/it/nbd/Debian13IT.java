@@ -3,8 +3,6 @@ package dev.lockstep.it.nbd;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.ObjectMapper;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.it.Debian13;
 import dev.lockstep.it.Lockstep;
@@ -20,6 +18,8 @@ import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.ObjectMapper;
 
 /// Tests interoperability with peers that support extended headers. libnbd 1.22 and QEMU 10 use our server, and our
 /// client uses qemu-nbd 10 and nbdkit 1.42. The disk exceeds 4 GiB, so that requests need those headers.

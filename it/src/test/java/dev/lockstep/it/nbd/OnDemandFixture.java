@@ -96,7 +96,7 @@ abstract class OnDemandFixture {
         try (Monitor monitor = monitor()) {
             await().untilAsserted(() -> assertEquals(
                     List.of(ids),
-                    monitor.execute("query-block-exports", "{}").findValuesAsText("id").stream()
+                    monitor.execute("query-block-exports", "{}").findValuesAsString("id").stream()
                             .sorted()
                             .toList()));
         }

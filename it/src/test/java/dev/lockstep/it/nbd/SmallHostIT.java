@@ -157,7 +157,7 @@ class SmallHostIT {
         Lockstep.succeed(words("colo checkpoint --monitor unix:@/a.qmp"));
         assertEquals(
                 "running",
-                Lockstep.status("unix:" + directory + "/a.qmp").path("state").asText());
+                Lockstep.status("unix:" + directory + "/a.qmp").path("state").asString());
     }
 
     @Test

@@ -6,7 +6,6 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertNotNull;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.SoakOnly;
@@ -31,6 +30,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.api.parallel.Execution;
 import org.junit.jupiter.api.parallel.ExecutionMode;
+import tools.jackson.databind.JsonNode;
 
 /// Tests the options, errors, exit statuses and signal handling of the `colo` commands.
 @Execution(ExecutionMode.CONCURRENT)
@@ -111,11 +111,11 @@ class ColoCommandLineIT {
             assertTrue(Files.isDirectory(buffers));
             String monitor = taken("--monitor", secondary);
             JsonNode status = Lockstep.status(monitor);
-            assertEquals(monitor, status.get("monitor").asText());
-            assertEquals(secondary.uri(), status.get("export").asText());
-            assertEquals(taken("--listen", secondary), status.get("listen").asText());
-            assertEquals("secondary", status.get("role").asText());
-            assertEquals("waiting", status.get("state").asText());
+            assertEquals(monitor, status.get("monitor").asString());
+            assertEquals(secondary.uri(), status.get("export").asString());
+            assertEquals(taken("--listen", secondary), status.get("listen").asString());
+            assertEquals("secondary", status.get("role").asString());
+            assertEquals("waiting", status.get("state").asString());
             assertEquals(0, status.get("epoch").asLong());
             assertEquals(0, status.get("bufferedBytes").asLong());
             assertTrue(status.get("peer").isNull());
@@ -126,7 +126,7 @@ class ColoCommandLineIT {
             printed = Guest.runFailing(secondary.uri(), "write 0 4k");
             assertTrue(printed.contains("Input/output error"), printed);
             assertRefused("never in sync", "colo", "failover", "--monitor", monitor);
-            startOn(status.get("listen").asText(), monitor);
+            startOn(status.get("listen").asString(), monitor);
             assertEquals(0, secondary.terminate(), secondary::errors);
             List<String> warnings = secondary.warnings();
             assertFalse(warnings.isEmpty());
@@ -184,15 +184,15 @@ class ColoCommandLineIT {
             assertTrue(printed.contains("lock"), printed);
         }
         JsonNode status = pair.primaryStatus();
-        assertEquals("primary", status.get("role").asText());
-        assertEquals("running", status.get("state").asText());
+        assertEquals("primary", status.get("role").asString());
+        assertEquals("running", status.get("state").asString());
         assertTrue(status.get("inSync").asBoolean());
         assertEquals(0, status.get("bufferedBytes").asLong());
         assertTrue(status.get("peer").get("connected").asBoolean());
         assertTrue(status.get("peer").get("lastHeardMs").isIntegralNumber());
         assertEquals(
-                status.get("generation").asText(),
-                pair.secondaryStatus().get("generation").asText());
+                status.get("generation").asString(),
+                pair.secondaryStatus().get("generation").asString());
         assertEquals(0, primary.terminate(), primary::errors);
         Pair.awaitState(pair.secondaryMonitor(), "waiting");
         assertTrue(pair.secondaryStatus().get("inSync").asBoolean());
@@ -240,7 +240,7 @@ class ColoCommandLineIT {
             Guest.run(qemu.uri(), "read 0 512");
             assertRefused("lock", pair.primaryCommand("--sync", "full"));
         }
-        assertEquals("waiting", pair.secondaryStatus().get("state").asText());
+        assertEquals("waiting", pair.secondaryStatus().get("state").asString());
     }
 
     private String otherName() {
@@ -261,7 +261,7 @@ class ColoCommandLineIT {
         assertEquals(1, refused.exit());
         assertTrue(refused.errors().contains("it was replaced"), refused::errors);
         assertTrue(refused.errors().contains("--sync full"), refused::errors);
-        assertEquals("waiting", pair.secondaryStatus().get("state").asText());
+        assertEquals("waiting", pair.secondaryStatus().get("state").asString());
         pair.startPrimary();
     }
 
@@ -327,12 +327,12 @@ class ColoCommandLineIT {
             assertTrue(monitor.sawEvent("COLO_EXIT"));
         }
         Pair.awaitState(pair.secondaryMonitor(), "degraded");
-        assertEquals("primary", pair.secondaryStatus().get("role").asText());
+        assertEquals("primary", pair.secondaryStatus().get("role").asString());
         assertTrue(pair.failover("--force").expectErrorLine().contains("already the primary"));
         assertEquals(0, secondary.terminate(), secondary::errors);
         Lockstep again = pair.startSecondary();
-        assertEquals("primary", pair.secondaryStatus().get("role").asText());
-        assertEquals("degraded", pair.secondaryStatus().get("state").asText());
+        assertEquals("primary", pair.secondaryStatus().get("role").asString());
+        assertEquals("degraded", pair.secondaryStatus().get("state").asString());
         Guest.run(again.uri(), "read -P 1 0 4k", "write -P 4 0 4k", "flush");
         assertRefused("a primary itself", pair.primaryCommand("--sync", "full"));
     }
@@ -356,7 +356,7 @@ class ColoCommandLineIT {
                 "unix:" + directory.resolve("nobody"),
                 "--monitor",
                 pair.primaryMonitor());
-        String peer = pair.primaryStatus().get("peer").get("address").asText();
+        String peer = pair.primaryStatus().get("peer").get("address").asString();
         assertEquals("127.0.0.1:" + pair.monitorLink.port(), peer);
         assertTrue(pair.failover().expectErrorLine().contains("is outdated"));
         assertEquals(0, primary.terminate(), primary::errors);

@@ -1,6 +1,5 @@
 package dev.lockstep.it.pair;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.Ports;
 import dev.lockstep.it.Drives;
 import dev.lockstep.it.FlushingGuest;
@@ -13,6 +12,7 @@ import java.nio.file.Path;
 import java.util.List;
 import java.util.Objects;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
 
 /// A host with a `colo node` whose image is on the drive `data` of [Drives].
 final class DriveHost implements AutoCloseable {
@@ -106,9 +106,9 @@ final class DriveHost implements AutoCloseable {
         JsonNode status = attempt("colo-status").path("return");
         return "%s %s %s"
                 .formatted(
-                        status.path("role").asText(),
-                        status.path("state").asText(),
-                        status.path("disk").asText());
+                        status.path("role").asString(),
+                        status.path("state").asString(),
+                        status.path("disk").asString());
     }
 
     /// Kills the node, if it runs. The page cache remains.

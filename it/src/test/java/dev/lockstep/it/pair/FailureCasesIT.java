@@ -4,7 +4,6 @@ import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.it.Fault;
 import dev.lockstep.it.Guest;
@@ -21,6 +20,7 @@ import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import tools.jackson.databind.JsonNode;
 
 /// Injects the seven failure cases of QEMU's block-replication.txt into a running pair. Cases 1 and 5 are reported
 /// to the guest, and cases 2, 3, 4 and 6 to the management layer. Case 7 fails the promoted node's writes.
@@ -66,7 +66,7 @@ class FailureCasesIT {
         pair.targetLink.sever();
         Guest.run(primary.uri(), "write -P 2 0 64k", "flush", "read -P 2 0 64k");
         assertReported(pair.primaryMonitor(), true);
-        assertEquals("degraded", pair.primaryStatus().get("state").asText());
+        assertEquals("degraded", pair.primaryStatus().get("state").asString());
     }
 
     @Test
@@ -78,7 +78,7 @@ class FailureCasesIT {
         primary = pair.startPrimary("--sync", "none");
         Guest.run(primary.uri(), "write -P 2 0 1M", "flush");
         assertReported(pair.secondaryMonitor(), true);
-        assertEquals("degraded", pair.primaryStatus().get("state").asText());
+        assertEquals("degraded", pair.primaryStatus().get("state").asString());
         primary.kill9();
         // The secondary may have been marked stale, in which case promotion needs force.
         pair.failover("--to", "checkpoint", "--force").expectSuccess();
@@ -145,13 +145,13 @@ class FailureCasesIT {
         try (Fault _ = Fault.inject(secondary.pid(), pair.secondaryDisk, Fault.WRITES, "error=EIO")) {
             assertTrue(pair.failover().expectErrorLine().contains("cannot commit"));
             assertReported(pair.secondaryMonitor(), true);
-            assertEquals("failing-over", pair.secondaryStatus().get("state").asText());
+            assertEquals("failing-over", pair.secondaryStatus().get("state").asString());
             Guest.run(secondary.uri(), "read -P 2 0 1M", "read -P 4 2M 1M");
             String output = Guest.runFailing(secondary.uri(), "write -P 5 8M 64k");
             assertTrue(output.contains("Input/output error"), output);
         }
         await().atMost(TIMEOUT)
-                .until(() -> pair.secondaryStatus().get("state").asText().equals("degraded"));
+                .until(() -> pair.secondaryStatus().get("state").asString().equals("degraded"));
         Guest.run(secondary.uri(), "write -P 5 8M 64k", "flush");
         assertEquals(0, secondary.terminate(), secondary::errors);
         Guest.run(pair.secondaryDisk.toString(), "read -P 2 0 1M", "read -P 4 2M 1M", "read -P 5 8M 64k");
@@ -195,8 +195,8 @@ class FailureCasesIT {
     private void awaitCommitted() {
         await().atMost(TIMEOUT).untilAsserted(() -> {
             JsonNode status = pair.secondaryStatus();
-            assertEquals("primary", status.get("role").asText());
-            assertEquals("degraded", status.get("state").asText(), status::toString);
+            assertEquals("primary", status.get("role").asString());
+            assertEquals("degraded", status.get("state").asString(), status::toString);
         });
     }
 

@@ -65,7 +65,7 @@ class FullDiskIT {
             large.startSecondary("--mode", "checkpoint", "--buffer-limit", "128M");
             Lockstep primary = large.startPrimary("--sync", "none", "--on-full-buffers", "checkpoint");
             Guest.run(primary.uri(), "discard 0 256M", "write -P 2 0 16M");
-            assertEquals("running", large.primaryStatus().get("state").asText());
+            assertEquals("running", large.primaryStatus().get("state").asString());
             assertTrue(large.primaryStatus().get("epoch").asLong() > 1);
             large.checkpoint();
             assertEquals(-1, Files.mismatch(large.primaryDisk, large.secondaryDisk));
@@ -97,7 +97,7 @@ class FullDiskIT {
                 "--sync", "none", "--state", directory.resolve("P.st").toString());
         String output = Guest.runFailing(primary.uri(), "write -P 1 0 4M");
         assertTrue(output.contains("No space left on device"), output);
-        assertEquals("running", pair.primaryStatus().get("state").asText());
+        assertEquals("running", pair.primaryStatus().get("state").asString());
         pair.checkpoint();
         assertEquals(-1, Files.mismatch(pair.primaryDisk, pair.secondaryDisk));
     }
@@ -158,7 +158,7 @@ class FullDiskIT {
         String output = Guest.runFailing(primary.uri(), "write -P 2 0 64k");
         assertTrue(output.contains("failed"), output);
         Pair.awaitState(pair.primaryMonitor(), "failed");
-        String error = pair.primaryStatus().get("error").asText();
+        String error = pair.primaryStatus().get("error").asString();
         assertTrue(error.contains("P.st"), error);
         assertFalse(pair.primaryStatus().get("inSync").asBoolean());
     }

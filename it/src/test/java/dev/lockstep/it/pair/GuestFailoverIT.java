@@ -4,7 +4,6 @@ import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.block.Ports;
 import dev.lockstep.block.SoakOnly;
@@ -27,6 +26,7 @@ import org.junit.jupiter.api.extension.RegisterExtension;
 import org.junit.jupiter.api.extension.TestExecutionExceptionHandler;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.api.parallel.Isolated;
+import tools.jackson.databind.JsonNode;
 
 /// A Linux guest writes to ext4 on a synchronous pair through switchovers, live migrations and a failover. Its NBD
 /// client never reconnects, so a closed connection is an I/O error in the guest.
@@ -153,8 +153,8 @@ class GuestFailoverIT {
                     .until(
                             () -> sender.execute("query-migrate", "{}"),
                             it -> Set.of("completed", "failed")
-                                    .contains(it.path("status").asText()));
-            assertEquals("completed", outcome.path("status").asText(), outcome::toString);
+                                    .contains(it.path("status").asString()));
+            assertEquals("completed", outcome.path("status").asString(), outcome::toString);
             await().atMost(TIMEOUT)
                     .until(() -> receiver.execute("query-status", "{}")
                             .path("running")
@@ -254,8 +254,8 @@ class GuestFailoverIT {
                 JsonNode status = Pair.status(monitor);
                 assertEquals(
                         role + " " + state,
-                        status.path("role").asText() + " "
-                                + status.path("state").asText(),
+                        status.path("role").asString() + " "
+                                + status.path("state").asString(),
                         status::toString);
             });
         }

@@ -2,7 +2,6 @@ package dev.lockstep.it.pair;
 
 import static org.awaitility.Awaitility.await;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.Ports;
 import dev.lockstep.it.Link;
 import dev.lockstep.it.Lockstep;
@@ -17,6 +16,7 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
+import tools.jackson.databind.JsonNode;
 
 /// The two nodes of a pair named `vm1` in one directory. Their replication and monitor connections each pass
 /// through a [Link], so that a test can cut the network.
@@ -188,7 +188,7 @@ public final class Pair implements AutoCloseable {
     /// Waits until a node is in the given state.
     public static void awaitState(String monitor, String state) {
         await().atMost(Duration.ofMinutes(1))
-                .until(() -> status(monitor), it -> it.get("state").asText().equals(state));
+                .until(() -> status(monitor), it -> it.get("state").asString().equals(state));
     }
 
     /// Cuts the network between the nodes.

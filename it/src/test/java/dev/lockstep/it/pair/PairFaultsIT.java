@@ -6,7 +6,6 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.SoakSource;
 import dev.lockstep.it.Fault;
@@ -32,6 +31,7 @@ import org.junit.jupiter.api.parallel.Execution;
 import org.junit.jupiter.api.parallel.ExecutionMode;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
+import tools.jackson.databind.JsonNode;
 
 /// Kills, suspends and disconnects the nodes of a pair at critical points, then checks their status and data.
 @Execution(ExecutionMode.CONCURRENT)
@@ -158,7 +158,7 @@ class PairFaultsIT {
         primary.kill9();
         try (Fault _ = Fault.inject(secondary.pid(), pair.secondaryDisk, Fault.WRITES, "error=EIO")) {
             assertErrorContains(pair.failover("--to", "checkpoint"), "cannot commit");
-            assertEquals("failing-over", pair.secondaryStatus().get("state").asText());
+            assertEquals("failing-over", pair.secondaryStatus().get("state").asString());
             Guest.run(secondary.uri(), "read -P 1 0 1M");
             secondary.kill9();
         }
@@ -182,13 +182,13 @@ class PairFaultsIT {
         awaitSilence(300);
         pair.joinLink();
         await().atMost(TIMEOUT).until(() -> silence() < 300);
-        assertEquals("running", pair.primaryStatus().get("state").asText());
+        assertEquals("running", pair.primaryStatus().get("state").asString());
         Guest.run(primary.uri(), "write -P 2 1M 1M");
         assertDisksEqualAfterCheckpoint();
         pair.cutLink();
         Pair.awaitState(pair.primaryMonitor(), "degraded");
         Guest.run(primary.uri(), "write -P 3 2M 1M", "flush");
-        String advice = pair.primaryStatus().get("advice").asText();
+        String advice = pair.primaryStatus().get("advice").asString();
         assertTrue(advice.contains("`lockstep colo resync`"), advice);
         pair.joinLink();
         Pair.awaitState(pair.secondaryMonitor(), "stale");
@@ -212,7 +212,7 @@ class PairFaultsIT {
         Pair.awaitState(pair.primaryMonitor(), "degraded");
         assertFalse(acknowledged.get(), "acknowledged although the peer is lost");
         pair.joinLink();
-        assertEquals("degraded", pair.primaryStatus().get("state").asText());
+        assertEquals("degraded", pair.primaryStatus().get("state").asString());
         assertFalse(acknowledged.get(), "acknowledged although the peer is lost");
         assertTrue(pair.primaryStatus().get("holdsWrites").asBoolean());
         String reported = Tool.succeed("colo", "status", "--monitor", pair.primaryMonitor());
@@ -239,7 +239,7 @@ class PairFaultsIT {
         }
         Pair.awaitState(pair.secondaryMonitor(), "stale");
         assertErrorContains(pair.failover(), "is outdated");
-        assertEquals("degraded", pair.primaryStatus().get("state").asText());
+        assertEquals("degraded", pair.primaryStatus().get("state").asString());
     }
 
     @Test
@@ -262,9 +262,9 @@ class PairFaultsIT {
         Guest.run(secondary.uri(), "flush", "read -P 7 0 1M", "read -P 0 1M 1M");
         assertErrorContains(pair.resync(), "the other side is a primary itself");
         Guest.run(secondary.uri(), "read -P 7 0 1M", "read -P 0 1M 1M");
-        assertEquals("primary", pair.secondaryStatus().get("role").asText());
+        assertEquals("primary", pair.secondaryStatus().get("role").asString());
         await().atMost(TIMEOUT).untilAsserted(() -> {
-            String error = pair.primaryStatus().get("error").asText();
+            String error = pair.primaryStatus().get("error").asString();
             assertTrue(error.contains("the other side is a primary itself"), error);
             String status = pair.primaryStatus().toString();
             assertTrue(status.contains("lockstep colo secondary --force"), status);
@@ -360,7 +360,7 @@ class PairFaultsIT {
         Pair.awaitState(pair.secondaryMonitor(), "stale");
         // The secondary reopens its disk when it tests it, and then gets the writes that the flush may have lost.
         await().atMost(Duration.ofMinutes(1))
-                .until(() -> !pair.secondaryStatus().get("disk").asText().equals("failed"));
+                .until(() -> !pair.secondaryStatus().get("disk").asString().equals("failed"));
         pair.resync("--wait").expectSuccess();
         assertDisksEqualAfterCheckpoint();
     }

@@ -4,7 +4,6 @@ import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.it.History;
 import dev.lockstep.it.Lockstep;
@@ -25,6 +24,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Random;
 import java.util.stream.Stream;
+import tools.jackson.databind.JsonNode;
 
 /// Runs one random history on a real pair. Guests write on both nodes and checkpoints are taken, until a process is
 /// killed or the link is cut at a random point. The surviving node's entire disk is then verified.
@@ -259,7 +259,7 @@ final class PairHistory implements AutoCloseable {
     private static void awaitState(String address, String state) {
         await().atMost(TIMEOUT)
                 .untilAsserted(
-                        () -> assertEquals(state, status(address).get("state").asText()));
+                        () -> assertEquals(state, status(address).get("state").asString()));
     }
 
     private static JsonNode status(String address) {

@@ -121,7 +121,7 @@ class PairHostileIT {
             long growthMib = (residentBytes(primary) - before) >> 20;
             System.out.printf("a client that never reads: grew by %d MiB%n", growthMib);
             assertTrue(growthMib < GROWTH_MIB_MAX, () -> "grew by " + growthMib + " MiB");
-            assertEquals("running", pair.primaryStatus().get("state").asText());
+            assertEquals("running", pair.primaryStatus().get("state").asString());
         }
         assertTrue(primary.isAlive());
         pair.checkpoint();
@@ -227,8 +227,8 @@ class PairHostileIT {
 
     /// Asserts that the pair is in sync and that each node has logged only the reasons for rejecting clients, once.
     private void assertUndisturbed() throws IOException {
-        assertEquals("running", pair.primaryStatus().get("state").asText());
-        assertEquals("running", pair.secondaryStatus().get("state").asText());
+        assertEquals("running", pair.primaryStatus().get("state").asString());
+        assertEquals("running", pair.secondaryStatus().get("state").asString());
         pair.checkpoint();
         await().atMost(Duration.ofMinutes(1))
                 .untilAsserted(() -> assertEquals(-1, Files.mismatch(pair.primaryDisk, pair.secondaryDisk)));

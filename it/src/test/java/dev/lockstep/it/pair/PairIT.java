@@ -50,12 +50,12 @@ class PairIT {
                 pair.secondaryStatus().get("epoch").asLong());
         Guest.run(primary.uri(), "write -P 9 0 512k", "write -P 9 8M 4k", "flush");
         Guest.run(secondary.uri(), "read -P 1 0 1M", "write -P 3 12M 8k", "read -P 0 8M 4k");
-        String generation = pair.secondaryStatus().get("generation").asText();
+        String generation = pair.secondaryStatus().get("generation").asString();
         String refusal = pair.failover().expectErrorLine();
         assertTrue(refusal.endsWith("pass --force to promote it anyway"), refusal);
         primary.kill9();
         String output = pair.failover().expectSuccess().output();
-        assertNotEquals(generation, pair.secondaryStatus().get("generation").asText());
+        assertNotEquals(generation, pair.secondaryStatus().get("generation").asString());
         pair.failover().expectErrorLine();
         assertTrue(output.contains(Long.toString((512 << 10) + (4 << 10))), output);
         Guest.run(
@@ -67,8 +67,8 @@ class PairIT {
                 "write -P 4 1M 4k",
                 "flush");
         await().atMost(Duration.ofMinutes(1))
-                .until(() -> pair.secondaryStatus().get("state").asText().equals("degraded"));
-        assertEquals("primary", pair.secondaryStatus().get("role").asText());
+                .until(() -> pair.secondaryStatus().get("state").asString().equals("degraded"));
+        assertEquals("primary", pair.secondaryStatus().get("role").asString());
         assertEquals(0, secondary.terminate(), secondary::errors);
         assertEquals(2, secondary.warnings().size(), secondary::errors);
         assertTrue(secondary.errors().contains("running -> degraded"), secondary::errors);
@@ -88,14 +88,14 @@ class PairIT {
         Lockstep primary = pair.startPrimary("--sync", "full", "--force");
         Guest.run(primary.uri(), "write -P 6 1M 64k");
         await().atMost(Duration.ofMinutes(1))
-                .until(() -> pair.primaryStatus().get("state").asText().equals("running"));
+                .until(() -> pair.primaryStatus().get("state").asString().equals("running"));
         pair.checkpoint();
         assertDisksEqual();
         assertTrue(pair.primaryStatus().get("inSync").asBoolean());
 
         secondary.kill9();
         Guest.run(primary.uri(), "write -P 2 0 1M", "flush", "read -P 2 0 1M");
-        assertEquals("degraded", pair.primaryStatus().get("state").asText());
+        assertEquals("degraded", pair.primaryStatus().get("state").asString());
         assertFalse(pair.primaryStatus().get("inSync").asBoolean());
     }
 
@@ -135,7 +135,7 @@ class PairIT {
         assertTrue(refusal.contains("--sync"), refusal);
         pair.startPrimary("--sync", "full");
         await().atMost(Duration.ofMinutes(1))
-                .until(() -> pair.primaryStatus().get("state").asText().equals("running"));
+                .until(() -> pair.primaryStatus().get("state").asString().equals("running"));
         assertDisksEqual();
     }
 
@@ -161,13 +161,13 @@ class PairIT {
                     pair.secondaryMonitor());
             Guest.run(secondary.uri(), "write -P 8 2M 1M", "read -P 1 0 1M");
             await().atMost(Duration.ofMinutes(1))
-                    .until(() -> pair.secondaryStatus().get("state").asText().equals("running"));
+                    .until(() -> pair.secondaryStatus().get("state").asString().equals("running"));
             Tool.succeed("colo", "checkpoint", "--monitor", pair.secondaryMonitor());
             assertEquals(-1, Files.mismatch(pair.secondaryDisk, next.secondaryDisk));
             // The host reboots and runs its usual command.
             assertEquals(0, secondary.terminate(), secondary::errors);
             Lockstep rebooted = pair.startSecondary();
-            String output = pair.secondaryStatus().get("advice").asText();
+            String output = pair.secondaryStatus().get("advice").asString();
             assertTrue(output.contains("`lockstep colo primary`"), output);
             await().until(() -> rebooted.errors().contains(output));
         }

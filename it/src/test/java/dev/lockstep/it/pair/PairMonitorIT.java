@@ -171,14 +171,14 @@ class PairMonitorIT {
         int space = line.indexOf(' ');
         String output = monitor.executeFailing(line.substring(0, space), line.substring(space))
                 .path("desc")
-                .asText();
+                .asString();
         assertTrue(output.matches(".*(vm1|active-disk).*"), line + ": " + output);
     }
 
     private static List<String> nodes(Monitor monitor) {
         return monitor.execute("query-named-block-nodes", "{}")
                 .valueStream()
-                .map(node -> node.path("node-name").asText())
+                .map(node -> node.path("node-name").asString())
                 .filter(name -> !name.startsWith("#"))
                 .sorted()
                 .toList();
@@ -187,9 +187,9 @@ class PairMonitorIT {
     private static List<String> exports(Monitor monitor) {
         return monitor.execute("query-block-exports", "{}")
                 .valueStream()
-                .map(export -> export.path("id").asText()
+                .map(export -> export.path("id").asString()
                         + " on "
-                        + export.path("node-name").asText())
+                        + export.path("node-name").asString())
                 .sorted()
                 .toList();
     }

@@ -180,11 +180,11 @@ class PairRestartIT {
 
     /// A primary that was killed may hand over when it restarts.
     private String primaryMonitor() {
-        return at(Pair.status(at("a.mon")).get("role").asText().equals("primary") ? "a.mon" : "b.mon");
+        return at(Pair.status(at("a.mon")).get("role").asString().equals("primary") ? "a.mon" : "b.mon");
     }
 
     private String state(String node) {
-        return Pair.status(at(node + ".mon")).get("state").asText();
+        return Pair.status(at(node + ".mon")).get("state").asString();
     }
 
     private void start(String node) {

@@ -4,7 +4,6 @@ import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.it.Fault;
 import dev.lockstep.it.Guest;
@@ -16,6 +15,7 @@ import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import tools.jackson.databind.JsonNode;
 
 /// Tests that a write stuck in the secondary's disk does not block heartbeats, monitors or the other guest.
 @NeedsPeers
@@ -54,6 +54,6 @@ class SlowDiskIT {
     }
 
     private static boolean isRunning(JsonNode status) {
-        return status.get("state").asText().equals("running");
+        return status.get("state").asString().equals("running");
     }
 }

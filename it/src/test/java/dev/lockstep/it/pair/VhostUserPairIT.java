@@ -80,7 +80,8 @@ class VhostUserPairIT {
 
     private void awaitPair(int primary) {
         await().atMost(VhostGuest.TIMEOUT)
-                .until(() -> Pair.status(monitor[primary]).path("role").asText().equals("primary"));
+                .until(() ->
+                        Pair.status(monitor[primary]).path("role").asString().equals("primary"));
         Pair.awaitState(monitor[0], "running");
         Pair.awaitState(monitor[1], "running");
     }

@@ -2,7 +2,6 @@ package dev.lockstep.it.program;
 
 import static org.junit.jupiter.api.Assertions.assertFalse;
 
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.control.Daemon;
 import dev.lockstep.image.KeyValues;
@@ -18,6 +17,7 @@ import java.time.InstantSource;
 import java.util.List;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import tools.jackson.databind.node.ObjectNode;
 
 /// Tests the status page in headless Chromium.
 @NeedsPeers

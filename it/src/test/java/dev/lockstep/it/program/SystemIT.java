@@ -5,7 +5,6 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.block.SoakOnly;
 import dev.lockstep.it.Guide;
@@ -35,6 +34,7 @@ import org.junit.jupiter.api.TestMethodOrder;
 import org.junit.jupiter.api.extension.RegisterExtension;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.api.parallel.Isolated;
+import tools.jackson.databind.JsonNode;
 
 /// Installs the package on three [Hosts], and carries out `docs/install.md`, `docs/upgrade.md` and `docs/ha-vm.md`
 /// under systemd and
@@ -413,7 +413,7 @@ class SystemIT {
                     JsonNode pair = Json.parse(response.substring(Math.max(0, response.indexOf('{'))))
                             .path("pair");
                     String status = Stream.of("/role", "/state", "/arbiter", "/hook/name", "/hook/result")
-                            .map(key -> pair.at(key).asText(""))
+                            .map(key -> pair.at(key).asString(""))
                             .collect(Collectors.joining(" "));
                     assertTrue(status.strip().matches(pattern), response);
                 });

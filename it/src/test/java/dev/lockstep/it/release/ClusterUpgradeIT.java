@@ -5,7 +5,6 @@ import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.BlockDeviceContract;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Ports;
@@ -45,6 +44,7 @@ import org.junit.jupiter.api.extension.TestExecutionExceptionHandler;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
+import tools.jackson.databind.JsonNode;
 
 /// Upgrades a cluster of the previous release as the guide describes, under a guest that must see no failure.
 @NeedsPeers
@@ -89,7 +89,7 @@ class ClusterUpgradeIT {
             awaitHealthy();
             String id = execute("a", "volume-create", "{\"name\": \"vm1\", \"size\": %d}".formatted(SIZE))
                     .path("id")
-                    .asText();
+                    .asString();
             Path image = createWithData("vm8");
             String rotten = "";
 
@@ -141,7 +141,7 @@ class ClusterUpgradeIT {
     private Path createWithData(String volume) throws IOException {
         String id = execute("a", "volume-create", "{\"name\": \"%s\", \"size\": %d}".formatted(volume, SIZE))
                 .path("id")
-                .asText();
+                .asString();
         write(volume, data);
         return Path.of("%s@%s/disk.raw".formatted(volume, id));
     }
@@ -152,8 +152,8 @@ class ClusterUpgradeIT {
         boolean isPrimary = execute("c", "cluster-status", "{}")
                 .path("volumes")
                 .valueStream()
-                .anyMatch(it -> it.path("name").asText().equals("vm8")
-                        && it.path("primary").asText().equals("b"));
+                .anyMatch(it -> it.path("name").asString().equals("vm8")
+                        && it.path("primary").asString().equals("b"));
         String host = isPrimary ? "a" : "b";
         Rot.flip(directory.resolve(host).resolve(image), SIZE / 2);
         return host;
@@ -193,7 +193,7 @@ class ClusterUpgradeIT {
         awaitStatus(
                 "a",
                 it -> it.path("hosts")
-                        .findValuesAsText("repairedBlocks")
+                        .findValuesAsString("repairedBlocks")
                         .equals(HOSTS.stream()
                                 .map(host -> host.equals(rotten) ? "1" : "0")
                                 .toList()));
@@ -219,8 +219,8 @@ class ClusterUpgradeIT {
                 "c",
                 it -> it.path("volumes")
                         .valueStream()
-                        .allMatch(volume -> volume.path("primary").isTextual()
-                                && !volume.path("primary").asText().equals(host)
+                        .allMatch(volume -> volume.path("primary").isString()
+                                && !volume.path("primary").asString().equals(host)
                                 && volume.path("inSync").asInt() == HOSTS.size()));
     }
 
@@ -248,7 +248,7 @@ class ClusterUpgradeIT {
         if (!lastUpgraded.equals("c")) {
             String coordinator = lastUpgraded.equals("a") ? "a" : "c";
             JsonNode created = execute(coordinator, "volume-create", "{\"name\": \"vm2\", \"size\": 4096}");
-            assertEquals("healthy", created.path("health").asText(), created::toString);
+            assertEquals("healthy", created.path("health").asString(), created::toString);
             JsonNode _ = execute(coordinator, "volume-verify", "{\"name\": \"vm1\", \"offset\": 0}");
             JsonNode _ = execute(coordinator, "volume-delete", "{\"name\": \"vm2\"}");
             if (releasedFormat == 1) {

@@ -3,7 +3,6 @@ package dev.lockstep.it.release;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.it.Monitor;
 import dev.lockstep.it.Releases;
 import java.io.IOException;
@@ -20,6 +19,7 @@ import java.util.Set;
 import java.util.TreeSet;
 import java.util.regex.Pattern;
 import java.util.stream.Stream;
+import tools.jackson.databind.JsonNode;
 
 /// Collects the names that servers show to other programs, and compares them with `it/api/RELEASE-interfaces.txt`.
 ///
@@ -39,7 +39,7 @@ final class Interfaces {
     void observe(String kind, String address, String status, String metrics) throws IOException {
         try (Monitor monitor = new Monitor(address)) {
             monitor.execute("query-commands", "{}")
-                    .findValuesAsText("name")
+                    .findValuesAsString("name")
                     .forEach(name -> seen.add(kind + " command " + name));
             addSchema(kind, monitor.execute("query-qmp-schema", "{}"));
             addKeys(kind + " key " + status + " ", monitor.execute(status, "{}"));
@@ -61,18 +61,18 @@ final class Interfaces {
 
     private void addSchema(String kind, JsonNode schema) {
         Map<String, JsonNode> types = new HashMap<>();
-        schema.forEach(type -> types.put(type.path("name").asText(), type));
+        schema.forEach(type -> types.put(type.path("name").asString(), type));
         for (JsonNode entry : schema) {
-            String name = entry.path("name").asText();
-            if (entry.path("meta-type").asText().equals("event")) {
+            String name = entry.path("name").asString();
+            if (entry.path("meta-type").asString().equals("event")) {
                 seen.add(kind + " event " + name);
             } else if (entry.has("arg-type")
                     && (kind.matches("daemon|cluster") || name.matches("(colo|hub|x-host)-.*"))) {
-                JsonNode arguments = types.getOrDefault(entry.path("arg-type").asText(), entry);
+                JsonNode arguments = types.getOrDefault(entry.path("arg-type").asString(), entry);
                 arguments
                         .path("members")
                         .forEach(member -> seen.add("%s argument %s %s"
-                                .formatted(kind, name, member.path("name").asText())));
+                                .formatted(kind, name, member.path("name").asString())));
                 if (kind.equals("cluster")) {
                     addType(name + " ", arguments, types);
                 }
@@ -82,22 +82,22 @@ final class Interfaces {
 
     /// Collects the JSON types of a cluster command's arguments, their constants, and which of them are required.
     private void addType(String path, JsonNode type, Map<String, JsonNode> types) {
-        switch (type.path("meta-type").asText()) {
+        switch (type.path("meta-type").asString()) {
             case "builtin" ->
-                seen.add("cluster type " + path + " " + type.path("json-type").asText());
+                seen.add("cluster type " + path + " " + type.path("json-type").asString());
             case "enum" -> type.path("values").forEach(value -> seen.add("cluster type " + path + " " + value));
             case "array" ->
                 addType(
                         path + "[]",
-                        types.getOrDefault(type.path("element-type").asText(), type),
+                        types.getOrDefault(type.path("element-type").asString(), type),
                         types);
             default -> {
                 for (JsonNode member : type.path("members")) {
-                    String name = path + "." + member.path("name").asText();
+                    String name = path + "." + member.path("name").asString();
                     if (member.has("name") && !member.has("default")) {
                         seen.add("cluster requires " + name);
                     }
-                    addType(name, types.getOrDefault(member.path("type").asText(), member), types);
+                    addType(name, types.getOrDefault(member.path("type").asString(), member), types);
                 }
             }
         }
@@ -135,7 +135,7 @@ final class Interfaces {
             String name = path + "." + generalise(member.getKey());
             JsonNode content = member.getValue();
             seen.add(name);
-            if (content.isTextual() && ENUMS.contains(member.getKey())) {
+            if (content.isString() && ENUMS.contains(member.getKey())) {
                 seen.add(name + " " + content);
             } else if (!content.isNull()) {
                 seen.add(name + " " + content.getNodeType().name().toLowerCase(Locale.ROOT));

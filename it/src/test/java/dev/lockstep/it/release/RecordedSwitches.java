@@ -2,7 +2,6 @@ package dev.lockstep.it.release;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.file.ImageIdentity;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
@@ -17,6 +16,7 @@ import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import java.util.stream.Stream;
 import java.util.zip.CRC32C;
+import tools.jackson.databind.node.ObjectNode;
 
 /// Makes unpacked switch records of version 1 describe the unpacked files, as in an upgrade in place. Only the paths,
 /// the files' identities and the checksums change, and the overlays' absolute backing names.
@@ -43,7 +43,8 @@ final class RecordedSwitches {
         }
         for (Path copy : list(stored, ".json")) {
             ObjectNode record = read(copy, directory);
-            UUID key = UUID.nameUUIDFromBytes(record.at("/image/name").asText().getBytes(UTF_8));
+            UUID key =
+                    UUID.nameUUIDFromBytes(record.at("/image/name").asString().getBytes(UTF_8));
             write(Files.move(copy, stored.resolve(key + ".json")), record);
         }
     }
@@ -76,7 +77,7 @@ final class RecordedSwitches {
         record.put("file", identity(file)).remove("crc32c");
         for (String key : List.of("image", "current")) {
             ObjectNode image = (ObjectNode) record.required(key);
-            image.put("identity", identity(Path.of(image.path("name").asText())));
+            image.put("identity", identity(Path.of(image.path("name").asString())));
         }
         CRC32C checksum = new CRC32C();
         checksum.update(record.toString().getBytes(UTF_8));

@@ -5,7 +5,6 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Ports;
 import dev.lockstep.block.Slow;
@@ -24,6 +23,7 @@ import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.FieldSource;
 import org.junit.jupiter.params.provider.ValueSource;
+import tools.jackson.databind.JsonNode;
 
 /// Starts each kind of server on files that a release wrote, and checks the data and the server's [Interfaces].
 /// [ReleasedClusterIT] does so for a cluster, and [ReleasedStateIT] opens further kinds of stored state.
@@ -97,7 +97,7 @@ class ReleaseCompatibilityIT extends ReleasedServers {
         await().atMost(LIMIT)
                 .untilAsserted(() -> assertTrue(execute("agent.mon", "query-agent", "{}")
                                 .path("state")
-                                .asText()
+                                .asString()
                                 .equals("protected")
                         && read(past.formatted(""), 16 * MIB) == 3));
         assertEquals(0, read(past.formatted(""), 10 * MIB));
@@ -125,7 +125,7 @@ class ReleaseCompatibilityIT extends ReleasedServers {
         Lockstep server = start("nbd -t -e 0 -f raw -k %1$s/nbd --monitor unix:%1$s/qmp --metrics=" + port
                 + " quorum:2/3,read-pattern=fifo" + children);
         JsonNode status = execute("qmp", "query-quorum", "{}");
-        assertEquals("outdated", status.at("/0/state").asText(), status::toString);
+        assertEquals("outdated", status.at("/0/state").asString(), status::toString);
         assertEquals(1, read(server.uri(), 0));
         assertEquals(2, read(server.uri(), MIB));
         Tool.succeed(words("quorum verify --repair --monitor unix:%1$s/qmp"));
@@ -276,7 +276,7 @@ class ReleaseCompatibilityIT extends ReleasedServers {
         JsonNode bitmap = execute("qmp", "query-named-block-nodes", "{}")
                 .findPath("dirty-bitmaps")
                 .path(0);
-        assertEquals("daily", bitmap.path("name").asText());
+        assertEquals("daily", bitmap.path("name").asString());
         assertEquals(64 << 10, bitmap.path("count").asInt());
         assertFalse(bitmap.path("inconsistent").asBoolean());
         JsonNode _ = execute("qmp", "drive-backup", """
@@ -286,7 +286,7 @@ class ReleaseCompatibilityIT extends ReleasedServers {
     }
 
     private String replicationState() {
-        return execute("qmp", "query-replication", "{}").findPath("state").asText();
+        return execute("qmp", "query-replication", "{}").findPath("state").asString();
     }
 
     private void observe(String kind, String monitor, String status, int metricsPort) throws IOException {

@@ -7,8 +7,6 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.TextNode;
 import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.cluster.catalog.HostVersion;
@@ -40,6 +38,8 @@ import org.junit.jupiter.api.extension.TestExecutionExceptionHandler;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.StringNode;
 
 /// Starts a cluster on the configuration, the pools and the keys in etcd that a release wrote, which
 /// `it/api/record-files` describes. Checks the data, and the [Interfaces] of `cluster serve`: its commands, their
@@ -214,7 +214,7 @@ class ReleasedClusterIT {
     private void assertFirstVolumes() {
         JsonNode status = execute("cluster-status", "{}");
         assertEquals(1800, status.path("replaceAfterSeconds").asInt());
-        assertEquals("rack-bravo", status.at("/hosts/1/zone").asText());
+        assertEquals("rack-bravo", status.at("/hosts/1/zone").asString());
         assertEquals(3, status.at("/volumes/0/inSync").asInt());
         assertEquals(2, status.at("/volumes/1/inSync").asInt());
         assertHolds("vm1", 1);
@@ -253,7 +253,7 @@ class ReleasedClusterIT {
     private void assertClaim() throws IOException {
         JsonNode status = execute("volume-status", "{'name': 'vm8'}");
         interfaces.addReply("volume-status", status);
-        assertEquals("charlie", status.path("holder").asText());
+        assertEquals("charlie", status.path("holder").asString());
         assertRejected("volume-claim", "{'name': 'vm8'}", "it is held by charlie");
         write(uri("charlie", "vm8/reserved"), 4096);
         assertThrows(IOException.class, () -> write(uri("alpha", "vm8"), 0));
@@ -266,7 +266,7 @@ class ReleasedClusterIT {
         assertHolds("vm9", 9);
         assertThrows(IOException.class, () -> write(uri("alpha", "vm9"), 0));
         try (RemoteDevice image = RemoteDevice.open(RemoteOptions.of(NbdUri.parse(uri("alpha", "vm9"))))) {
-            assertEquals(status.path("sha256").asText(), MediaVolumes.digest(image));
+            assertEquals(status.path("sha256").asString(), MediaVolumes.digest(image));
         }
         assertRejected("volume-delete", "{'name': 'vm9'}", "web");
     }
@@ -291,7 +291,7 @@ class ReleasedClusterIT {
                 "stopped 45 2 7 [\"web-nvram\",\"web-tpm\",\"web-vda\"]",
                 "%s %s %s %s %s"
                         .formatted(
-                                guest.path("state").asText(),
+                                guest.path("state").asString(),
                                 guest.path("restartAfterSeconds"),
                                 guest.at("/policy/startOrder"),
                                 guest.at("/policy/startDelaySeconds"),
@@ -307,7 +307,7 @@ class ReleasedClusterIT {
     private void query() throws IOException {
         awaitSettled();
         await().atMost(LIMIT).untilAsserted(this::observeStatus);
-        String id = execute("volume-status", "{'name': 'vm1'}").path("id").asText();
+        String id = execute("volume-status", "{'name': 'vm1'}").path("id").asString();
         String identity = "{'name': 'vm1', 'id': '%s'}".formatted(id);
         for (String command : List.of(
                 "cluster-events",
@@ -386,7 +386,7 @@ class ReleasedClusterIT {
                 .replace("NAME", "web2")
                 .replace("<uuid>6", "<uuid>7")
                 .replace('\'', '"');
-        collect("guest-create", "{'name': 'web2', 'start': false, 'xml': %s}".formatted(new TextNode(xml)));
+        collect("guest-create", "{'name': 'web2', 'start': false, 'xml': %s}".formatted(new StringNode(xml)));
         collect("guest-set", "{'name': 'web2', 'start-order': 3, 'apart-from': ['web']}");
         collect("snapshot-create", "{'names': ['web2@x'], 'guest': true}");
         collect("snapshot-revert", "{'name': 'web2@x', 'guest': true}");
@@ -452,7 +452,7 @@ class ReleasedClusterIT {
                 && it.path("volumes")
                         .valueStream()
                         .allMatch(volume -> volume.path("settled").asBoolean()
-                                && volume.path("health").asText().equals("healthy")));
+                                && volume.path("health").asString().equals("healthy")));
     }
 
     private void awaitStatus(Predicate<JsonNode> condition) {

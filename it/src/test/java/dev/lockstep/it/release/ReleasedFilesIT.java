@@ -4,7 +4,6 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.it.Lockstep;
 import dev.lockstep.it.Monitor;
 import dev.lockstep.it.Tool;
@@ -23,6 +22,7 @@ import org.jspecify.annotations.Nullable;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import tools.jackson.databind.JsonNode;
 
 /// Tests that files written by a released version still open intact, and that the monitor's replies are compatible.
 ///
@@ -142,7 +142,7 @@ class ReleasedFilesIT {
 
     private static void assertAnswersAsReleased(String address) {
         try (Monitor monitor = new Monitor(address)) {
-            List<String> commands = monitor.execute("query-commands", "{}").findValuesAsText("name");
+            List<String> commands = monitor.execute("query-commands", "{}").findValuesAsString("name");
             assertTrue(commands.containsAll(MONITOR_COMMANDS), commands::toString);
             JsonNode status = monitor.execute("colo-status", "{}");
             assertTrue(STATUS_FIELDS.stream().allMatch(status::has), status::toString);

@@ -2,7 +2,6 @@ package dev.lockstep.it.release;
 
 import static org.awaitility.Awaitility.await;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.it.Lockstep;
 import dev.lockstep.it.Monitor;
 import dev.lockstep.it.Peer;
@@ -22,6 +21,7 @@ import java.util.Deque;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.io.TempDir;
+import tools.jackson.databind.JsonNode;
 
 /// The fixture of tests that unpack the files of a release, and start servers of [Releases#TESTED] on them. In a
 /// command, `%1$s` is the test's directory.

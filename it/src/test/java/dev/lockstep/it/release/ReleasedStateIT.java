@@ -7,7 +7,6 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Ports;
 import dev.lockstep.block.Slow;
@@ -33,6 +32,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.FieldSource;
+import tools.jackson.databind.JsonNode;
 
 /// Opens the state that releases have stored since 0.2.0-beta7, in situations that only this state decides.
 /// `it/api/record-files` describes the scenarios.
@@ -63,7 +63,7 @@ class ReleasedStateIT extends ReleasedServers {
         unpack(release, "quorum-scattered");
         Lockstep server = startQuorum("%1$s/a.raw");
         JsonNode first = execute("qmp", "query-quorum", "{}").required(0);
-        assertEquals("outdated", first.path("state").asText(), first::toString);
+        assertEquals("outdated", first.path("state").asString(), first::toString);
         try (RemoteDevice disk = RemoteDevice.open(RemoteOptions.of(NbdUri.parse(server.uri())))) {
             ByteBuffer sector = ByteBuffer.allocate(512);
             for (long offset = 0; offset < 72L << 30; offset += 8 * MIB) {
@@ -252,7 +252,7 @@ class ReleasedStateIT extends ReleasedServers {
         await().atMost(LIMIT)
                 .untilAsserted(() -> assertEquals(
                         "protected",
-                        execute("agent.mon", "query-agent", "{}").path("state").asText()));
+                        execute("agent.mon", "query-agent", "{}").path("state").asString()));
         assertArrayEquals(diskWith(0, 1), readAll(point("")));
     }
 
@@ -294,7 +294,7 @@ class ReleasedStateIT extends ReleasedServers {
     private void awaitChildren(String... states) {
         await().atMost(LIMIT)
                 .untilAsserted(() -> assertEquals(
-                        List.of(states), execute("qmp", "query-quorum", "{}").findValuesAsText("state")));
+                        List.of(states), execute("qmp", "query-quorum", "{}").findValuesAsString("state")));
     }
 
     private void assertServesAndRepairs(Lockstep quorum, byte[] expected) throws IOException {
@@ -328,7 +328,7 @@ class ReleasedStateIT extends ReleasedServers {
     }
 
     private String advice() {
-        return machine().path("advice").asText();
+        return machine().path("advice").asString();
     }
 
     private String point(String selector) {

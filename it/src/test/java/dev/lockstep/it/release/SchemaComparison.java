@@ -1,12 +1,12 @@
 package dev.lockstep.it.release;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.TreeMap;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
 
 /// Compares two replies to `query-qmp-schema` by their structure. The names of types mean nothing, as in QEMU.
 final class SchemaComparison {
@@ -68,8 +68,8 @@ final class SchemaComparison {
         List<JsonNode> values = after.path("values").valueStream().toList();
         Map<String, JsonNode> members = index(after.path("members"), "name");
         for (JsonNode value : before.path("values")) {
-            if (!values.contains(value) || !members.containsKey(value.asText())) {
-                breaks.add("%s: lacks the value %s".formatted(path, value.asText()));
+            if (!values.contains(value) || !members.containsKey(value.asString())) {
+                breaks.add("%s: lacks the value %s".formatted(path, value.asString()));
             }
         }
     }
@@ -88,7 +88,7 @@ final class SchemaComparison {
 
     private void compareVariants(String path, JsonNode before, JsonNode after) {
         if (before.has("tag") && !before.path("tag").equals(after.path("tag"))) {
-            breaks.add("%s: lacks the tag %s".formatted(path, before.path("tag").asText()));
+            breaks.add("%s: lacks the tag %s".formatted(path, before.path("tag").asString()));
         }
         compareEach(path + "=", index(before.path("variants"), "case"), index(after.path("variants"), "case"));
     }
@@ -115,17 +115,17 @@ final class SchemaComparison {
     }
 
     private static String kind(JsonNode entry) {
-        return entry.path(entry.has("json-type") ? "json-type" : "meta-type").asText();
+        return entry.path(entry.has("json-type") ? "json-type" : "meta-type").asString();
     }
 
     private static JsonNode resolve(JsonNode entry, String key, Map<String, JsonNode> schema) {
-        return Objects.requireNonNull(schema.get(entry.path(key).asText()), () -> entry + " names an undefined type");
+        return Objects.requireNonNull(schema.get(entry.path(key).asString()), () -> entry + " names an undefined type");
     }
 
     private static Map<String, JsonNode> index(JsonNode entries, String key) {
         Map<String, JsonNode> byName = new TreeMap<>();
         for (JsonNode entry : entries) {
-            if (byName.put(entry.path(key).asText(), entry) != null) {
+            if (byName.put(entry.path(key).asString(), entry) != null) {
                 throw new IllegalArgumentException("two entries have the name of " + entry);
             }
         }

@@ -166,7 +166,7 @@ class UpgradeIT {
                     awaitNodes();
                     assertEquals(
                             "secondary",
-                            Pair.status(socket("a.mon")).get("role").asText());
+                            Pair.status(socket("a.mon")).get("role").asString());
                     pause();
                     b.kill9();
                     guest = attach(restarted);
@@ -212,7 +212,7 @@ class UpgradeIT {
     }
 
     private void addThird(String options, Lockstep a, Lockstep b) throws IOException {
-        boolean isOnA = Pair.status(socket("a.mon")).get("role").asText().equals("primary");
+        boolean isOnA = Pair.status(socket("a.mon")).get("role").asString().equals("primary");
         String primary = socket(isOnA ? "a.mon" : "b.mon");
         try (Monitor second = new Monitor(socket(isOnA ? "b.mon" : "a.mon"))) {
             String member = "c=%s,%s".formatted(socket("c.repl"), socket("c.mon"));
@@ -228,11 +228,12 @@ class UpgradeIT {
                 awaitWrites();
                 assertEquals(
                         "running",
-                        second.execute("colo-status", "{}").path("state").asText());
+                        second.execute("colo-status", "{}").path("state").asString());
                 assertEquals(
                         List.of(),
                         second.events().stream()
-                                .filter(event -> event.at("/data/what").asText().equals("state"))
+                                .filter(event ->
+                                        event.at("/data/what").asString().equals("state"))
                                 .toList());
                 pause();
             }
@@ -276,7 +277,7 @@ class UpgradeIT {
         for (String monitor : List.of(socket("a.mon"), socket("b.mon"))) {
             await().atMost(TIMEOUT)
                     .ignoreExceptions()
-                    .until(() -> Pair.status(monitor).get("state").asText().equals("running"));
+                    .until(() -> Pair.status(monitor).get("state").asString().equals("running"));
         }
     }
 

@@ -5,7 +5,6 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.NeedsRoot;
@@ -31,6 +30,7 @@ import java.util.stream.IntStream;
 import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import tools.jackson.databind.JsonNode;
 
 /// Tests disks on a real GlusterFS, with a single-brick volume and a three-replica volume.
 @NeedsRoot
@@ -132,9 +132,9 @@ class GlusterIT extends StoredDisks {
     private static void awaitJob(Monitor monitor, String id, String status) {
         await().atMost(Duration.ofSeconds(60)).until(() -> {
             for (JsonNode job : monitor.execute("query-jobs", "{}")) {
-                if (job.path("id").asText().equals(id)) {
+                if (job.path("id").asString().equals(id)) {
                     assertTrue(job.path("error").isMissingNode(), job::toString);
-                    return job.path("status").asText().equals(status);
+                    return job.path("status").asString().equals(status);
                 }
             }
             return false;

@@ -267,7 +267,7 @@ class HungFilesIT extends HungFilesFixture {
     private void checkLacksChild(Lockstep server, int port) throws Exception {
         checkServes(server.uri());
         assertEquals(
-                "offline", query("qmp.sock", "query-quorum").get(0).get("state").asText());
+                "offline", query("qmp.sock", "query-quorum").get(0).get("state").asString());
         assertFalse(query("qmp.sock", "query-named-block-nodes").isEmpty());
         awaitHealth(port, "(?s).*hanging/a.*");
         files.thaw();
@@ -311,12 +311,12 @@ class HungFilesIT extends HungFilesFixture {
         } else {
             assertThrows(BlockException.class, late::verify);
             eventually(() -> assertEquals(
-                    "primary", query("b.mon", "colo-status").get("role").asText()));
+                    "primary", query("b.mon", "colo-status").get("role").asString()));
         }
         checkServes(uri("b", "vm1"));
         assertFalse(query("a.mon", "query-named-block-nodes").isEmpty());
         awaitHealth(port, "(?s).*the disk has failed.*");
-        assertEquals("primary", query("b.mon", "colo-status").get("role").asText());
+        assertEquals("primary", query("b.mon", "colo-status").get("role").asString());
     }
 
     private void startNode(String mode, String name, String peer, Path image, Path state, int port) {

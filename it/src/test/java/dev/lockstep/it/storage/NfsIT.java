@@ -5,8 +5,6 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.block.Ports;
 import dev.lockstep.block.SoakOnly;
@@ -36,6 +34,8 @@ import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.parallel.Isolated;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.EnumSource;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// A quorum and a backup repository on Linux's NFS client and server, and a quorum on md and LVM.
 ///
@@ -202,7 +202,7 @@ class NfsIT {
     }
 
     private void assertReported(String cause) throws Exception {
-        assertNotEquals("in-sync", firstChild().path("state").asText());
+        assertNotEquals("in-sync", firstChild().path("state").asString());
         String log = guest.run("cat log");
         assertTrue(log.contains(cause), log);
     }
@@ -237,7 +237,7 @@ class NfsIT {
         assertEquals(512, firstChild().path("repaired-bytes").asLong());
         stop();
         start();
-        assertEquals("in-sync", firstChild().path("state").asText());
+        assertEquals("in-sync", firstChild().path("state").asString());
     }
 
     @ParameterizedTest
@@ -248,7 +248,7 @@ class NfsIT {
         try {
             write(1, 2);
             write(1, 3);
-            assertEquals("offline", firstChild().path("state").asText());
+            assertEquals("offline", firstChild().path("state").asString());
         } finally {
             server(mount, "start");
         }
@@ -292,7 +292,7 @@ class NfsIT {
         try {
             start();
             write(1, 2);
-            assertEquals("offline", firstChild().path("state").asText());
+            assertEquals("offline", firstChild().path("state").asString());
             replace(mount, Mount.SOFT_4);
             copies = List.of(Mount.SOFT_4.onServer(image), copies.get(1), copies.get(2));
             awaitInSync();
@@ -326,7 +326,7 @@ class NfsIT {
 
         eventually()
                 .untilAsserted(() ->
-                        assertNotEquals("in-sync", firstChild().path("state").asText()));
+                        assertNotEquals("in-sync", firstChild().path("state").asString()));
         replace(mount, mount);
         awaitInSync();
     }
@@ -391,7 +391,7 @@ class NfsIT {
         assertEquals(recorded, guest.run(identities));
         assertEquals(
                 List.of("0", "" + STEP_BYTES, "0"),
-                execute("query-quorum", "{}").findValuesAsText("outdated-bytes"));
+                execute("query-quorum", "{}").findValuesAsString("outdated-bytes"));
         io("read", 1, 2);
     }
 }

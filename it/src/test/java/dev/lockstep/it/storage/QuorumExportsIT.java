@@ -169,7 +169,7 @@ class QuorumExportsIT {
         try (Monitor monitor = new Monitor("unix:" + path("qmp"))) {
             return monitor.execute("query-quorum", "{}")
                     .valueStream()
-                    .map(it -> it.path(field).asText())
+                    .map(it -> it.path(field).asString())
                     .collect(Collectors.joining(" "));
         }
     }

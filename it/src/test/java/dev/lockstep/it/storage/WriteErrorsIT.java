@@ -5,7 +5,6 @@ import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.block.Seeds;
@@ -30,6 +29,7 @@ import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import tools.jackson.databind.JsonNode;
 
 /// Tests that a server, the agent and the hub do not trust pages whose write-back has failed.
 @SuppressWarnings("NullAway.Init")
@@ -147,7 +147,7 @@ class WriteErrorsIT {
     }
 
     private static boolean isProtected(JsonNode status) {
-        return status.get("state").asText().equals("protected");
+        return status.get("state").asString().equals("protected");
     }
 
     private void awaitAgent(Predicate<JsonNode> condition) {

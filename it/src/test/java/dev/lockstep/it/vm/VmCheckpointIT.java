@@ -119,8 +119,8 @@ class VmCheckpointIT {
     }
 
     private static void failOverAndVerify(VmHost secondary) throws Exception {
-        secondary.awaitStatus(status -> status.path("cause").asText().contains("run `lockstep vm failover`"));
-        assertEquals("takeover", secondary.execute("vm-failover").path("origin").asText());
+        secondary.awaitStatus(status -> status.path("cause").asString().contains("run `lockstep vm failover`"));
+        assertEquals("takeover", secondary.execute("vm-failover").path("origin").asString());
         try (LinuxGuestConsole console = new LinuxGuestConsole(secondary.console())) {
             console.verify();
         }

@@ -156,7 +156,7 @@ class VmFailuresIT {
                 "takeover",
                 host.awaitStatus(status -> status.hasNonNull("origin"))
                         .path("origin")
-                        .asText());
+                        .asString());
         expectCounting(host);
     }
 

@@ -106,8 +106,8 @@ class VmFlashIT {
         b.execute("vm-unprotect");
         b.qtest().program(FLASH + LAST, 'b');
         b.kill();
-        a.awaitStatus(status -> status.path("cause").asText().contains("not connected"));
-        assertEquals("boot", a.execute("vm-failover").path("origin").asText());
+        a.awaitStatus(status -> status.path("cause").asString().contains("not connected"));
+        assertEquals("boot", a.execute("vm-failover").path("origin").asString());
         assertEquals('a', a.qtest().read(FLASH + FIRST));
         assertEquals('b', a.qtest().read(FLASH + LAST));
     }

@@ -46,7 +46,7 @@ class VmHandoverIT {
                     "takeover",
                     b.awaitStatus(status -> status.hasNonNull("origin"))
                             .path("origin")
-                            .asText());
+                            .asString());
             try (CountingGuest.Console console = new CountingGuest.Console(b.console())) {
                 assertEquals(console.next() + 1, console.next());
             }

@@ -2,8 +2,6 @@ package dev.lockstep.it.vm;
 
 import static org.awaitility.Awaitility.await;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.Ports;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.PairTls;
@@ -29,6 +27,8 @@ import java.util.function.Supplier;
 import java.util.stream.Stream;
 import org.awaitility.core.ConditionTimeoutException;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// One host of a fault-tolerant virtual machine, on loopback. Its peer reaches it through two [Link]s.
 ///
@@ -181,12 +181,12 @@ final class VmHost implements AutoCloseable {
     }
 
     JsonNode awaitState(String state) throws IOException, InterruptedException {
-        return awaitStatus(status -> status.path("state").asText().equals(state));
+        return awaitStatus(status -> status.path("state").asString().equals(state));
     }
 
     /// Waits until the guest runs here, protected by a standby guest on the peer.
     void awaitProtectedBy(VmHost peer) throws IOException, InterruptedException {
-        peer.awaitStatus(status -> status.path("state").asText().equals("standby")
+        peer.awaitStatus(status -> status.path("state").asString().equals("standby")
                 && status.path("faultTolerant").asBoolean());
         awaitStatus(status -> status.hasNonNull("checkpoints"));
     }

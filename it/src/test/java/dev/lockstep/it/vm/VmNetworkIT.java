@@ -6,7 +6,6 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.cli.demo.CountingGuest;
@@ -29,6 +28,7 @@ import org.junit.jupiter.api.AutoClose;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.api.parallel.Isolated;
+import tools.jackson.databind.JsonNode;
 
 /// TCP connections to a guest across failovers. Both QEMUs and the clients run in one network namespace, with a bridge
 /// and a tap device for each host.
@@ -145,8 +145,8 @@ class VmNetworkIT {
 
         setLink("tap-b down");
         JsonNode status =
-                a.awaitStatus(it -> it.path("cause").asText().contains("secondary's tap device tap-b is down"));
-        assertEquals("unprotected", status.path("state").asText());
+                a.awaitStatus(it -> it.path("cause").asString().contains("secondary's tap device tap-b is down"));
+        assertEquals("unprotected", status.path("state").asString());
         setLink("tap-b up nomaster");
         QmpException refused = assertThrows(QmpException.class, () -> a.execute("vm-protect"));
         assertTrue(refused.description().contains("tap-b is on no bridge"), refused::description);
@@ -157,12 +157,12 @@ class VmNetworkIT {
         setLink("tap-a down");
         status = a.awaitState("link-down");
         assertFalse(status.path("faultTolerant").asBoolean());
-        assertTrue(status.path("cause").asText().contains("primary's tap device tap-a is down"), status::toString);
+        assertTrue(status.path("cause").asString().contains("primary's tap device tap-a is down"), status::toString);
         a.execute("vm-switchover");
 
         setLink("tap-a up");
         setLink("br0 down");
-        b.awaitStatus(it -> it.path("cause").asText().contains("on the bridge br0, which is down"));
+        b.awaitStatus(it -> it.path("cause").asString().contains("on the bridge br0, which is down"));
     }
 
     private void setLink(String arguments) {
@@ -203,8 +203,8 @@ class VmNetworkIT {
 
     private void failOver(VmHost primary, VmHost secondary, Point point) throws Exception {
         trap.spring(point, primary::kill);
-        secondary.awaitStatus(status -> status.path("cause").asText().contains("run `lockstep vm failover`"));
-        assertEquals("takeover", secondary.execute("vm-failover").path("origin").asText());
+        secondary.awaitStatus(status -> status.path("cause").asString().contains("run `lockstep vm failover`"));
+        assertEquals("takeover", secondary.execute("vm-failover").path("origin").asString());
         awaitReplies();
     }
 

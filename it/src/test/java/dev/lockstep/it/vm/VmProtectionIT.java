@@ -5,7 +5,6 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.SoakOnly;
@@ -27,6 +26,7 @@ import org.junit.jupiter.api.AutoClose;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.api.parallel.Isolated;
+import tools.jackson.databind.JsonNode;
 
 /// Protection over a slow link, and the commands that turn the protection and the guest on and off.
 @NeedsPeers
@@ -83,9 +83,9 @@ class VmProtectionIT {
         bytesPerSecond = 150_000;
         boot("heartbeat-timeout = 120\nio-timeout = 120\nguest-timeout = 4", "-m", "256");
         b.awaitState("loading");
-        b.awaitStatus(status -> !status.path("state").asText().equals("loading"));
+        b.awaitStatus(status -> !status.path("state").asString().equals("loading"));
         bytesPerSecond = Long.MAX_VALUE;
-        a.awaitStatus(status -> !status.path("state").asText().equals("protecting"));
+        a.awaitStatus(status -> !status.path("state").asString().equals("protecting"));
         assertFalse(a.process().errors().contains("protecting -> unprotected"), a.process()::errors);
     }
 
@@ -96,8 +96,8 @@ class VmProtectionIT {
         bytesPerSecond = 2 << 20;
         a.qtest().fill(DIRTY_ADDRESS, DIRTY_BYTES);
         JsonNode status = a.awaitStatus(it -> it.hasNonNull("retryMs"));
-        assertEquals("unprotected", status.path("state").asText());
-        assertTrue(status.path("cause").asText().contains("longer than --io-timeout (4 s)"), status::toString);
+        assertEquals("unprotected", status.path("state").asString());
+        assertTrue(status.path("cause").asString().contains("longer than --io-timeout (4 s)"), status::toString);
         assertFalse(a.process().errors().contains("running -> "), a.process()::errors);
 
         bytesPerSecond = Long.MAX_VALUE;
@@ -111,7 +111,7 @@ class VmProtectionIT {
         bytesPerSecond = Long.MAX_VALUE;
         assertEquals(
                 "takeover",
-                b.awaitStatus(it -> it.hasNonNull("origin")).path("origin").asText());
+                b.awaitStatus(it -> it.hasNonNull("origin")).path("origin").asString());
     }
 
     @Test
@@ -121,12 +121,12 @@ class VmProtectionIT {
         vm("unprotect");
         assertTrue(vm("status").contains("the protection is turned off"));
         assertFalse(b.status().hasNonNull("pid"));
-        assertEquals("running", a.execute("colo-status").path("state").asText());
+        assertEquals("running", a.execute("colo-status").path("state").asString());
         Peer.Result refused = Tool.run("vm", "protect", "--config", b.config().toString());
         assertEquals(1, refused.exit());
         assertTrue(refused.errors().contains("run the command on the primary"), refused::errors);
         vm("protect");
-        assertEquals("protected", a.status().path("state").asText());
+        assertEquals("protected", a.status().path("state").asString());
 
         // This guest has no ACPI driver, so the test relays the power button to its console.
         List<String> events = new CopyOnWriteArrayList<>();
@@ -139,7 +139,7 @@ class VmProtectionIT {
         FutureTask<String> stop = new FutureTask<>(() -> vm("stop"));
         Thread.ofPlatform().start(stop);
         await().atMost(VmHost.TIMEOUT).until(() -> events.contains("POWERDOWN"));
-        assertEquals("protected", a.status().path("state").asText());
+        assertEquals("protected", a.status().path("state").asString());
         try (CountingGuest.Console console = new CountingGuest.Console(a.console())) {
             console.powerOff();
         }
@@ -150,7 +150,7 @@ class VmProtectionIT {
         a.awaitProtectedBy(b);
         assertEquals("the guest was killed", vm("stop", "--force").strip());
         b.awaitState("shut-off");
-        assertEquals("shut-off", a.status().path("state").asText());
-        assertEquals("primary", a.status().path("role").asText());
+        assertEquals("shut-off", a.status().path("state").asString());
+        assertEquals("primary", a.status().path("role").asString());
     }
 }

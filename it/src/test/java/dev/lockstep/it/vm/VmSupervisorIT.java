@@ -6,7 +6,6 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.cli.demo.CountingGuest;
@@ -46,6 +45,7 @@ import org.junit.jupiter.api.AutoClose;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.api.parallel.Isolated;
+import tools.jackson.databind.JsonNode;
 
 /// The supervisor's commands and status, and the configurations in which a guest continues unprotected.
 @NeedsPeers
@@ -87,17 +87,17 @@ class VmSupervisorIT {
     private void boot(List<String> primary, List<String> secondary) throws Exception {
         a.embed(b, primary);
         b.embed(a, secondary);
-        assertEquals("boot", a.execute("vm-failover").path("origin").asText());
+        assertEquals("boot", a.execute("vm-failover").path("origin").asString());
     }
 
     private void expectUnprotected(String cause) throws Exception {
-        JsonNode status = a.awaitStatus(it -> it.path("cause").asText().contains(cause));
-        assertEquals("unprotected", status.path("state").asText());
+        JsonNode status = a.awaitStatus(it -> it.path("cause").asString().contains(cause));
+        assertEquals("unprotected", status.path("state").asString());
         assertFalse(status.path("faultTolerant").asBoolean());
         try (CountingGuest.Console console = new CountingGuest.Console(a.console())) {
             assertEquals(console.next() + 1, console.next());
         }
-        assertEquals("running", a.execute("colo-status").path("state").asText());
+        assertEquals("running", a.execute("colo-status").path("state").asString());
     }
 
     @Test
@@ -108,12 +108,12 @@ class VmSupervisorIT {
         expectUnprotected("the primary has '-smp 1' where the secondary has '-smp 2'");
 
         primary.node().crash();
-        b.awaitStatus(status -> status.path("cause").asText().contains("not connected"));
+        b.awaitStatus(status -> status.path("cause").asString().contains("not connected"));
         QmpException refused = assertThrows(
                 QmpException.class,
                 () -> b.execute("colo-failover", Json.object().put("to", "checkpoint")));
         assertTrue(refused.description().contains("keeps the later writes"), refused::description);
-        assertEquals("boot", b.execute("vm-failover").path("origin").asText());
+        assertEquals("boot", b.execute("vm-failover").path("origin").asString());
     }
 
     @Test
@@ -172,11 +172,11 @@ class VmSupervisorIT {
             b.awaitState("shut-off");
         }
         Supervisor restarted = a.embed(b, command);
-        a.awaitStatus(status -> status.path("cause").asText().contains("is not a disk of the pair"));
+        a.awaitStatus(status -> status.path("cause").asString().contains("is not a disk of the pair"));
         b.awaitState("waiting");
         restarted.node().crash();
-        b.awaitStatus(status -> status.path("cause").asText().contains("not connected"));
-        assertEquals("boot", b.execute("vm-failover").path("origin").asText());
+        b.awaitStatus(status -> status.path("cause").asString().contains("not connected"));
+        assertEquals("boot", b.execute("vm-failover").path("origin").asString());
     }
 
     @Test
@@ -220,7 +220,7 @@ class VmSupervisorIT {
         try (Monitor qemu = new Monitor("unix:" + b.qemuMonitor())) {
             assertEquals(
                     "primary",
-                    qemu.execute("query-colo-status", "{}").path("mode").asText());
+                    qemu.execute("query-colo-status", "{}").path("mode").asString());
         }
         try (CountingGuest.Console console = new CountingGuest.Console(b.console())) {
             assertTrue(console.next() > last);
@@ -277,7 +277,7 @@ class VmSupervisorIT {
         await().atMost(VmHost.TIMEOUT)
                 .until(() -> events.stream()
                         .anyMatch(it -> it.name().equals("VM_STATE_CHANGED")
-                                && it.data().path("to").asText().equals("protected")));
+                                && it.data().path("to").asString().equals("protected")));
 
         try (MetricsServer server = new MetricsServer(
                         new InetSocketAddress(InetAddress.getLoopbackAddress(), 0), primary.node()::execute);

@@ -9,7 +9,6 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.service.ClusterService;
@@ -34,6 +33,7 @@ import java.util.regex.Pattern;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import tools.jackson.databind.JsonNode;
 
 /// Makes volumes unavailable, and runs the commands that their status advises.
 @NeedsPeers
@@ -109,9 +109,9 @@ class ClusterRecoveryIT {
             String _ = awaitCause(cluster, outdated, "the copy on %s is outdated".formatted(outdated));
 
             JsonNode overview = Json.parse(lockstep(cluster, outdated, "volume recover vm1 --json"));
-            assertEquals(outdated, overview.path("best").asText());
+            assertEquals(outdated, overview.path("best").asString());
             for (JsonNode copy : overview.path("copies")) {
-                boolean isNewer = copy.path("host").asText().equals(newer);
+                boolean isNewer = copy.path("host").asString().equals(newer);
                 assertEquals(isNewer, copy.path("inSyncSet").asBoolean(), overview::toString);
                 assertEquals(!isNewer, copy.path("reachable").asBoolean(), overview::toString);
             }

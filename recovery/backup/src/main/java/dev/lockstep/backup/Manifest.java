@@ -2,9 +2,6 @@ package dev.lockstep.backup;
 
 import com.fasterxml.jackson.annotation.JsonIgnore;
 import com.fasterxml.jackson.annotation.JsonInclude;
-import com.fasterxml.jackson.core.JacksonException;
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.ObjectMapper;
 import java.io.IOException;
 import java.io.InputStream;
 import java.net.URLEncoder;
@@ -28,6 +25,9 @@ import java.util.regex.Pattern;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.core.JacksonException;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.json.JsonMapper;
 
 /// The contents of a repository, as stored in `manifest.json`. Immutable.
 ///
@@ -62,7 +62,8 @@ public record Manifest(
 
     private static final Predicate<String> IS_IMAGE_NAME =
             Pattern.compile(IMAGE_NAME).asMatchPredicate();
-    private static final ObjectMapper JSON = new ObjectMapper();
+    private static final JsonMapper JSON =
+            JsonMapper.builderWithJackson2Defaults().build();
 
     /// A set of disks at one point in time.
     ///

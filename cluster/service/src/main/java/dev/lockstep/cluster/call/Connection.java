@@ -1,7 +1,5 @@
 package dev.lockstep.cluster.call;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.control.command.ArgumentRecord;
 import dev.lockstep.qmp.QmpClient;
@@ -9,6 +7,8 @@ import dev.lockstep.qmp.QmpServer;
 import java.io.IOException;
 import java.time.Duration;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// A connection to a host's monitor or control socket. Thread-safe.
 ///

@@ -1,6 +1,5 @@
 package dev.lockstep.cluster.catalog;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.VolumeSelector;
 import java.io.IOException;
@@ -21,6 +20,7 @@ import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
+import tools.jackson.databind.JsonNode;
 
 /// An immutable snapshot of the cluster's intent: its settings, hosts and volumes, and the keys of other packages.
 ///
@@ -332,7 +332,7 @@ public final class Catalog {
         try {
             JsonNode rotation = Json.parse(get(KEY_ROTATION).orElse("{}"));
             return Stream.of("key", "previous")
-                    .map(it -> ClusterSettings.idOf(rotation.path(it).asText()))
+                    .map(it -> ClusterSettings.idOf(rotation.path(it).asString()))
                     .toList();
         } catch (IOException _) {
             return List.of();

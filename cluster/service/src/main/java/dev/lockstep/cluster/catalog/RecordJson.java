@@ -1,82 +1,30 @@
 package dev.lockstep.cluster.catalog;
 
-import com.fasterxml.jackson.core.JsonGenerator;
-import com.fasterxml.jackson.core.JsonParser;
-import com.fasterxml.jackson.core.JsonProcessingException;
-import com.fasterxml.jackson.databind.BeanProperty;
-import com.fasterxml.jackson.databind.DeserializationContext;
-import com.fasterxml.jackson.databind.DeserializationFeature;
-import com.fasterxml.jackson.databind.JavaType;
-import com.fasterxml.jackson.databind.JsonDeserializer;
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.MapperFeature;
-import com.fasterxml.jackson.databind.SerializationFeature;
-import com.fasterxml.jackson.databind.SerializerProvider;
-import com.fasterxml.jackson.databind.deser.ContextualDeserializer;
-import com.fasterxml.jackson.databind.json.JsonMapper;
-import com.fasterxml.jackson.databind.module.SimpleModule;
-import com.fasterxml.jackson.databind.node.ObjectNode;
-import com.fasterxml.jackson.databind.ser.std.StdSerializer;
-import com.fasterxml.jackson.databind.type.TypeFactory;
+import com.fasterxml.jackson.annotation.JsonAutoDetect.Visibility;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.util.Map;
 import java.util.Optional;
+import tools.jackson.core.JacksonException;
+import tools.jackson.databind.DeserializationFeature;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.MapperFeature;
+import tools.jackson.databind.cfg.EnumFeature;
+import tools.jackson.databind.json.JsonMapper;
+import tools.jackson.databind.node.ObjectNode;
 
 /// Converts records to JSON and back. Unknown members are ignored, so that hosts can be upgraded one by one.
 ///
 /// @hidden
 public final class RecordJson {
     private static final JsonMapper MAPPER = JsonMapper.builder()
-            .disable(DeserializationFeature.FAIL_ON_UNKNOWN_PROPERTIES)
-            .disable(MapperFeature.AUTO_DETECT_IS_GETTERS)
-            .enable(SerializationFeature.WRITE_ENUMS_USING_TO_STRING)
-            .enable(DeserializationFeature.READ_ENUMS_USING_TO_STRING)
-            .enable(DeserializationFeature.READ_UNKNOWN_ENUM_VALUES_USING_DEFAULT_VALUE)
-            .addModule(new SimpleModule()
-                    .addSerializer(new OptionalWriter())
-                    .addDeserializer(Optional.class, new OptionalReader(TypeFactory.unknownType())))
+            .disable(DeserializationFeature.FAIL_ON_NULL_FOR_PRIMITIVES)
+            .disable(MapperFeature.SORT_PROPERTIES_ALPHABETICALLY)
+            .changeDefaultVisibility(it -> it.withIsGetterVisibility(Visibility.NONE))
+            .enable(EnumFeature.READ_UNKNOWN_ENUM_VALUES_USING_DEFAULT_VALUE)
             .build();
 
     private RecordJson() {}
-
-    /// Writes the content of an [Optional], or null.
-    private static final class OptionalWriter extends StdSerializer<Optional<?>> {
-        private static final long serialVersionUID = 1;
-
-        OptionalWriter() {
-            super(Optional.class, false);
-        }
-
-        @Override
-        public void serialize(Optional<?> value, JsonGenerator out, SerializerProvider provider) throws IOException {
-            provider.defaultSerializeValue(value.orElse(null), out);
-        }
-    }
-
-    /// Reads an [Optional] component, which is empty if its member is null or absent.
-    private static final class OptionalReader extends JsonDeserializer<Optional<?>> implements ContextualDeserializer {
-        private final JavaType content;
-
-        OptionalReader(JavaType content) {
-            this.content = content;
-        }
-
-        @Override
-        public JsonDeserializer<?> createContextual(DeserializationContext context, BeanProperty property) {
-            return new OptionalReader(context.getContextualType().containedTypeOrUnknown(0));
-        }
-
-        @Override
-        public Optional<?> deserialize(JsonParser parser, DeserializationContext context) throws IOException {
-            return Optional.ofNullable(context.readValue(parser, content));
-        }
-
-        @Override
-        public Optional<?> getNullValue(DeserializationContext context) {
-            return Optional.empty();
-        }
-    }
 
     /// Converts a record to an object.
     public static ObjectNode tree(Record value) {
@@ -124,7 +72,7 @@ public final class RecordJson {
         }
         try {
             return MAPPER.treeToValue(json, type);
-        } catch (JsonProcessingException e) {
+        } catch (JacksonException e) {
             throw new IOException(e.getOriginalMessage(), e);
         }
     }

@@ -1,7 +1,5 @@
 package dev.lockstep.cluster.catalog;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.colo.arbiter.EtcdClient;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
@@ -10,6 +8,8 @@ import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.stream.Stream;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// The last complete comparison of a volume's replicas, and the scrub that is under way.
 ///

@@ -1,7 +1,5 @@
 package dev.lockstep.cluster.etcd;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.cluster.access.HostKeys;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.Catalog;
@@ -29,6 +27,8 @@ import java.util.List;
 import java.util.Optional;
 import java.util.function.Predicate;
 import java.util.stream.Collectors;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// Shows and changes the members of the etcd that `cluster init` has configured. Thread-safe.
 ///
@@ -206,7 +206,7 @@ public final class EtcdMembers {
         }
         List<EtcdMember> members = new ArrayList<>();
         for (JsonNode member : etcd.call("cluster/member/list", Json.object()).path("members")) {
-            String url = member.path("peerURLs").path(0).asText();
+            String url = member.path("peerURLs").path(0).asString();
             boolean hasStarted = !member.path("clientURLs").isEmpty();
             if (!url.startsWith(SCHEME)
                     || !(Address.parse(url.substring(SCHEME.length())) instanceof Address.Tcp(String ip, int port))) {
@@ -214,7 +214,7 @@ public final class EtcdMembers {
             }
             boolean responds = hasStarted && isProbed.test(ip) && etcd.responds(new Address.Tcp(ip, port - 1));
             State state = responds ? State.ONLINE : hasStarted ? State.OFFLINE : State.NEW;
-            members.add(new EtcdMember(member.path("ID").asText(), ip, port - 1, state));
+            members.add(new EtcdMember(member.path("ID").asString(), ip, port - 1, state));
         }
         return members.stream().sorted(Comparator.comparing(EtcdMember::host)).toList();
     }

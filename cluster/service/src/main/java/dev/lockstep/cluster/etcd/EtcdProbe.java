@@ -1,6 +1,5 @@
 package dev.lockstep.cluster.etcd;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.colo.arbiter.EtcdClient;
 import dev.lockstep.nbd.Address;
@@ -21,6 +20,7 @@ import java.util.regex.Pattern;
 import java.util.stream.Stream;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
+import tools.jackson.databind.JsonNode;
 
 /// Asks etcd's members for their state. Thread-safe.
 ///
@@ -131,8 +131,8 @@ public final class EtcdProbe {
         if (status.isEmpty()) {
             return askWithoutStatus(address);
         }
-        String id = hexadecimal(status.at("/header/member_id").asText());
-        String leader = hexadecimal(status.path("leader").asText("0"));
+        String id = hexadecimal(status.at("/header/member_id").asString());
+        String leader = hexadecimal(status.path("leader").asString("0"));
         return new Reply(
                 address,
                 id,
@@ -171,7 +171,7 @@ public final class EtcdProbe {
             return etcd.call(address, "maintenance/alarm", Json.object().put("action", "GET"))
                     .path("alarms")
                     .valueStream()
-                    .map(it -> it.path("alarm").asText())
+                    .map(it -> it.path("alarm").asString())
                     .toList();
         } catch (IOException e) {
             LOG.debug("etcd at {} did not list its alarms: {}", address, e.getMessage());
@@ -231,11 +231,11 @@ public final class EtcdProbe {
         String metrics = null;
         for (JsonNode listed : etcd.call(source.address(), "cluster/member/list", Json.object())
                 .path("members")) {
-            String id = hexadecimal(listed.path("ID").asText());
+            String id = hexadecimal(listed.path("ID").asString());
             boolean learner = listed.path("isLearner").asBoolean();
             List<String> addresses = Stream.of("clientURLs", "peerURLs")
                     .flatMap(name -> listed.path(name).valueStream())
-                    .map(url -> url.asText().replaceFirst("^\\w+://", ""))
+                    .map(url -> url.asString().replaceFirst("^\\w+://", ""))
                     .toList();
             Optional<String> known = addresses.stream().filter(tried::contains).findFirst();
             Reply reply = replies.get(id);

@@ -1,6 +1,5 @@
 package dev.lockstep.cluster.event;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.control.command.Command;
 import java.io.IOException;
@@ -12,6 +11,7 @@ import java.util.function.Consumer;
 import java.util.regex.Pattern;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
+import tools.jackson.databind.JsonNode;
 
 /// Records the commands that change the cluster.
 ///
@@ -75,8 +75,8 @@ public final class CommandEvents {
     private static ClusterEvent describe(String command, JsonNode given) {
         List<String> names = Stream.concat(
                         Stream.of(given.path("name")), given.path("names").valueStream())
-                .filter(JsonNode::isTextual)
-                .map(JsonNode::asText)
+                .filter(JsonNode::isString)
+                .map(JsonNode::asString)
                 .limit(NAMES_MAX)
                 .toList();
         List<String> words =
@@ -88,21 +88,21 @@ public final class CommandEvents {
                 .flatMap(it -> argument(it.getKey(), it.getValue()))
                 .forEach(words::add);
         ClusterEvent event = ClusterEvent.of("command", String.join(" ", words));
-        boolean ofGuest = command.startsWith("guest-") || given.path("guest").booleanValue();
+        boolean ofGuest = command.startsWith("guest-") || given.path("guest").booleanValue(false);
         for (String name : names) {
             String subject = command.startsWith("snapshot-") ? name.replaceFirst("@[^@]*$", "") : name;
             event = command.startsWith("cluster-")
                     ? event.onHost(subject)
                     : ofGuest ? event.onGuest(subject) : event.onVolume(subject);
         }
-        if (given.path("host").isTextual()) {
-            event = event.onHost(given.path("host").asText());
+        if (given.path("host").isString()) {
+            event = event.onHost(given.path("host").asString());
         }
-        if (target.path("volume").isTextual()) {
-            event = event.onVolume(target.path("volume").asText());
+        if (target.path("volume").isString()) {
+            event = event.onVolume(target.path("volume").asString());
         }
-        return target.path("guest").isTextual()
-                ? event.onGuest(target.path("guest").asText())
+        return target.path("guest").isString()
+                ? event.onGuest(target.path("guest").asString())
                 : event;
     }
 
@@ -116,8 +116,8 @@ public final class CommandEvents {
             return value.booleanValue() ? Stream.of(name) : Stream.empty();
         }
         String text = value.isArray()
-                ? value.valueStream().map(JsonNode::asText).collect(Collectors.joining(","))
-                : value.asText();
+                ? value.valueStream().map(JsonNode::asString).collect(Collectors.joining(","))
+                : value.asString();
         return Stream.of(name + "=" + text);
     }
 }

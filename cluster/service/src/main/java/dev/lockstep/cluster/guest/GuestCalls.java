@@ -1,7 +1,6 @@
 package dev.lockstep.cluster.guest;
 
 import com.fasterxml.jackson.annotation.JsonUnwrapped;
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.guest.GuestDefinitions.Stored;
@@ -11,6 +10,7 @@ import dev.lockstep.control.command.Command.Nothing;
 import java.time.Duration;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
 
 /// The commands for guests.
 ///

@@ -1,6 +1,5 @@
 package dev.lockstep.cluster.guest;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.runtime.Task;
 import java.io.IOException;
@@ -11,6 +10,7 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.function.LongSupplier;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
+import tools.jackson.databind.JsonNode;
 
 /// Decides whether the guests that start before a guest have run long enough. Thread-safe.
 ///

@@ -1,7 +1,5 @@
 package dev.lockstep.cluster.host;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.cluster.catalog.CatalogStore;
 import dev.lockstep.cluster.catalog.Presence;
 import dev.lockstep.cluster.catalog.RecordJson;
@@ -12,6 +10,8 @@ import dev.lockstep.runtime.Time;
 import java.io.IOException;
 import java.time.Duration;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// Publishes a host's [Presence] under an etcd lease, and renews the lease. One thread at a time may use it.
 ///

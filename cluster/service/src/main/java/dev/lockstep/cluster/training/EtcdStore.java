@@ -1,7 +1,5 @@
 package dev.lockstep.cluster.training;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.colo.arbiter.Etcd;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
@@ -17,6 +15,8 @@ import java.util.Set;
 import java.util.SortedMap;
 import java.util.TreeMap;
 import java.util.function.Consumer;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// etcd's keys and leases in memory, behind the `kv` and `lease` methods of its JSON gateway.
 ///
@@ -143,13 +143,13 @@ public final class EtcdStore {
         long base64Chars = 0;
         for (JsonNode put : puts) {
             requireSpace();
-            if (!keys.add(put.path("key").asText())) {
+            if (!keys.add(put.path("key").asString())) {
                 throw new IOException("etcdserver: duplicate key given in txn request");
             }
             if (put.path("lease").asLong() != 0) {
                 requireLease(put.path("lease").asLong());
             }
-            base64Chars += put.path("value").asText().length();
+            base64Chars += put.path("value").asString().length();
         }
         if (base64Chars / 4 * 3 > REQUEST_BYTES_MAX) {
             throw new IOException("etcdserver: request is too large");
@@ -228,7 +228,7 @@ public final class EtcdStore {
         boolean succeeded = outcomes.next();
         ObjectNode response = succeeded ? Json.object().put("succeeded", true) : Json.object();
         for (JsonNode operation : transaction.path(succeeded ? "success" : "failure")) {
-            String kind = operation.fieldNames().next();
+            String kind = operation.propertyNames().iterator().next();
             JsonNode request = operation.path(kind);
             ObjectNode result = response.withArrayProperty("responses").addObject();
             switch (kind) {
@@ -244,7 +244,7 @@ public final class EtcdStore {
 
     private boolean holds(JsonNode condition) throws IOException {
         Value value = values.get(Etcd.decode(condition.path("key")));
-        String target = condition.path("target").asText();
+        String target = condition.path("target").asString();
         if (value == null && target.equals("VALUE")) {
             return false;
         }
@@ -258,7 +258,7 @@ public final class EtcdStore {
                         found.entry().revision(), condition.path("modRevision").asLong());
             default -> throw new UnsupportedOperationException(condition + " needs a real etcd");
         };
-        return switch (condition.path("result").asText("EQUAL")) {
+        return switch (condition.path("result").asString("EQUAL")) {
             case "EQUAL" -> order == 0;
             case "GREATER" -> order > 0;
             default -> throw new UnsupportedOperationException(condition + " needs a real etcd");

@@ -3,8 +3,6 @@ package dev.lockstep.cluster.guest;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.guest.GuestStatus.PauseReason;
 import dev.lockstep.cluster.guest.GuestStatus.State;
@@ -12,6 +10,8 @@ import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.util.List;
 import org.junit.jupiter.api.Test;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// The replies of the guests' commands, as the releases send them.
 class GuestCallsTest {

@@ -1,8 +1,5 @@
 package dev.lockstep.cluster.simulation;
 
-import com.fasterxml.jackson.databind.DeserializationContext;
-import com.fasterxml.jackson.databind.ObjectMapper;
-import com.fasterxml.jackson.databind.deser.DeserializerCache;
 import dev.lockstep.backup.Manifest;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.qmp.Json;
@@ -10,6 +7,9 @@ import java.lang.reflect.Field;
 import java.util.List;
 import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.DeserializationContext;
+import tools.jackson.databind.ObjectMapper;
+import tools.jackson.databind.deser.DeserializerCache;
 
 /// The locks that a simulation shares with the other tests in its JVM: Jackson holds one for each static mapper while
 /// it prepares to read a type for the first time.
@@ -34,7 +34,7 @@ final class JacksonLocks {
     private static ReentrantLock lockOf(String className, String fieldName) {
         try {
             ObjectMapper mapper = (ObjectMapper) read(Class.forName(className), fieldName, null);
-            Object cache = read(DeserializationContext.class, "_cache", mapper.getDeserializationContext());
+            Object cache = read(DeserializationContext.class, "_cache", mapper._deserializationContext());
             return (ReentrantLock) read(DeserializerCache.class, "_incompleteDeserializersLock", cache);
         } catch (ReflectiveOperationException e) {
             throw new LinkageError("cannot find the lock of the mapper in " + className, e);

@@ -1,7 +1,5 @@
 package dev.lockstep.cluster.simulation;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.cluster.call.Connection;
 import dev.lockstep.qmp.Caller;
 import dev.lockstep.qmp.QmpException;
@@ -13,6 +11,8 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Objects;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// A connection to the monitor of a simulated host. Each command runs on a thread of that host's process.
 ///

@@ -1,6 +1,5 @@
 package dev.lockstep.cluster.simulation;
 
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.ClusterStatus;
 import dev.lockstep.cluster.catalog.HostRecord;
@@ -23,6 +22,7 @@ import java.util.Objects;
 import java.util.Set;
 import java.util.TreeMap;
 import java.util.function.Consumer;
+import tools.jackson.databind.node.ObjectNode;
 
 /// The hosts of a simulated cluster, with their etcd, network, disks and libvirt.
 public final class Site {

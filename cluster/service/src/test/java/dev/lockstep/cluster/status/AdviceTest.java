@@ -4,7 +4,6 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.cluster.ClusterStatus;
 import dev.lockstep.cluster.advice.Action;
 import dev.lockstep.cluster.advice.Advice;
@@ -50,6 +49,7 @@ import org.jspecify.annotations.Nullable;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
+import tools.jackson.databind.node.ObjectNode;
 
 /// Each test breaks a healthy cluster of the hosts `a` and `b`, which has the volume `vm1` with its primary on `a`.
 class AdviceTest {
@@ -425,8 +425,8 @@ class AdviceTest {
         ClusterStatus status = status();
         ObjectNode json = RecordJson.tree(status);
         assertEquals(status, RecordJson.read(json, ClusterStatus.class));
-        assertEquals("host-offline", json.at("/problems/0/cause").asText());
-        assertEquals("in-sync", json.at("/volumes/0/members/0/state").asText());
+        assertEquals("host-offline", json.at("/problems/0/cause").asString());
+        assertEquals("in-sync", json.at("/volumes/0/members/0/state").asString());
         List<Problem.Choice> other = List.of(new Problem.Choice(List.of(Advice.OTHER)));
 
         json.withObject("/problems/0").put("cause", "new").remove("advice");
@@ -453,7 +453,7 @@ class AdviceTest {
 
     @Test
     void a_note_is_a_string_in_json() throws IOException {
-        assertEquals(LOST_DATA.text(), RecordJson.value(LOST_DATA).textValue());
+        assertEquals(LOST_DATA.text(), RecordJson.value(LOST_DATA).stringValue(null));
         Note[] read = RecordJson.read(RecordJson.value(List.of(LOST_DATA)), Note[].class);
         assertEquals(List.of(Note.of(LOST_DATA.text(), Advice.OTHER)), List.of(read));
     }

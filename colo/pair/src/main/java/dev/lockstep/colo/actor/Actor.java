@@ -1,6 +1,5 @@
 package dev.lockstep.colo.actor;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.file.IoPool;
 import dev.lockstep.colo.arbiter.ArbiterOptions;
 import dev.lockstep.colo.arbiter.Fence;
@@ -40,6 +39,7 @@ import java.util.function.Predicate;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
+import tools.jackson.databind.JsonNode;
 
 /// Runs a node's state machine on platform threads, so that a busy guest never delays a decision. The actors of a
 /// process share those threads; "the actor's thread" is the one that runs the current step.

@@ -38,7 +38,7 @@ public record PeerProbe(Supplier<Optional<Peer>> primary) implements Fence.Probe
         try (QmpClient monitor = peer.connect(NODE_TIMEOUT, new QmpClient.Listener() {})) {
             String role = monitor.execute("colo-status", Json.object(), NODE_TIMEOUT)
                     .path("role")
-                    .asText();
+                    .asString();
             return role.equals("secondary") ? Finding.SECONDARY : Finding.PRIMARY;
         } catch (IOException _) {
             return Finding.NO_NODE;

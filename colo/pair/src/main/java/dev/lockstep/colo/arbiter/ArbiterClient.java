@@ -1,12 +1,12 @@
 package dev.lockstep.colo.arbiter;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.util.Optional;
 import java.util.UUID;
 import java.util.concurrent.atomic.AtomicBoolean;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// One node's connection to etcd, for both protocols. Thread-safe.
 ///
@@ -64,7 +64,7 @@ public final class ArbiterClient implements StoreIdentity, AutoCloseable {
             JsonNode _ = shared.etcd.call("kv/txn", create);
             found = shared.etcd.call("kv/range", storeKey());
         }
-        String id = found.path("header").path("cluster_id").asText() + "/"
+        String id = found.path("header").path("cluster_id").asString() + "/"
                 + Etcd.decode(found.path("kvs").path(0).path("value"));
         shared.storeId = id;
         return id;
@@ -78,7 +78,7 @@ public final class ArbiterClient implements StoreIdentity, AutoCloseable {
         return observed.status()
                 .path("errors")
                 .valueStream()
-                .map(JsonNode::asText)
+                .map(JsonNode::asString)
                 .filter(error -> error.contains("alarm:"))
                 .map(error -> error.substring(error.indexOf("alarm:") + "alarm:".length())
                         .strip())

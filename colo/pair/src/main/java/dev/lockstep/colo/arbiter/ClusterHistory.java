@@ -1,6 +1,5 @@
 package dev.lockstep.colo.arbiter;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.colo.machine.Claim.Grant;
 import dev.lockstep.colo.machine.Nonce;
 import java.util.Optional;
@@ -9,6 +8,7 @@ import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
+import tools.jackson.databind.JsonNode;
 
 /// What this process has seen of an etcd cluster, kept to detect that the cluster has lost data.
 ///
@@ -30,7 +30,7 @@ final class ClusterHistory {
         static Position of(Etcd.Observed observed) {
             JsonNode header = observed.response().path("header");
             return new Position(
-                    header.path("cluster_id").asText(),
+                    header.path("cluster_id").asString(),
                     header.path("revision").asLong(),
                     header.path("raft_term").asLong(),
                     observed.status().path("raftIndex").asLong());

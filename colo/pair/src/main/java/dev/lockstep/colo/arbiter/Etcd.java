@@ -1,7 +1,5 @@
 package dev.lockstep.colo.arbiter;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.colo.arbiter.EtcdSession.SlowCheck;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.Json;
@@ -21,6 +19,8 @@ import java.util.StringJoiner;
 import java.util.TreeMap;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.atomic.AtomicBoolean;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// A client for etcd's v3 API through its JSON gateway. Thread-safe.
 ///
@@ -284,7 +284,7 @@ public final class Etcd implements EtcdClient {
     /// Decodes a key or a value from the gateway.
     public static String decode(JsonNode base64) throws IOException {
         try {
-            return new String(Base64.getDecoder().decode(base64.asText()), StandardCharsets.UTF_8);
+            return new String(Base64.getDecoder().decode(base64.asString()), StandardCharsets.UTF_8);
         } catch (IllegalArgumentException e) {
             throw new IOException("etcd returned a key or a value that is not Base64", e);
         }

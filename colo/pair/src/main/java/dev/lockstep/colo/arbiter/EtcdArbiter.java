@@ -1,8 +1,5 @@
 package dev.lockstep.colo.arbiter;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ArrayNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.colo.machine.Claim;
 import dev.lockstep.colo.machine.Claim.Grant;
 import dev.lockstep.colo.machine.Claim.Terms;
@@ -12,6 +9,9 @@ import dev.lockstep.colo.machine.Refusal;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.util.Optional;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ArrayNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// The arbiter of a pair, which keeps its state in etcd, under `lockstep/PAIR/`.
 ///

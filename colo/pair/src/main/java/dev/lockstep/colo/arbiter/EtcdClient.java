@@ -1,11 +1,11 @@
 package dev.lockstep.colo.arbiter;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.nbd.Address;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.List;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// etcd's v3 API in the form of its JSON gateway. [Etcd] reaches real members, and a simulation keeps the keys in
 /// memory. Every failure is an [IOException]. Thread-safe.

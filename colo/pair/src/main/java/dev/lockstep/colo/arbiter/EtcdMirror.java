@@ -1,6 +1,5 @@
 package dev.lockstep.colo.arbiter;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
@@ -14,6 +13,7 @@ import java.util.concurrent.ArrayBlockingQueue;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
+import tools.jackson.databind.JsonNode;
 
 /// Follows the keys with a prefix in etcd: it lists them, watches them, and lists them again after any failure.
 ///
@@ -158,7 +158,7 @@ public final class EtcdMirror implements EtcdClient.Mirror {
     private void add(JsonNode result, Map<String, Optional<Etcd.Entry>> changes) throws IOException {
         for (JsonNode event : result.path("events")) {
             Etcd.Entry entry = Etcd.Entry.parse(event.path("kv"));
-            boolean deleted = event.path("type").asText().equals("DELETE");
+            boolean deleted = event.path("type").asString().equals("DELETE");
             changes.put(Etcd.decode(event.path("kv").path("key")), deleted ? Optional.empty() : Optional.of(entry));
             revision = Math.max(revision, entry.revision());
         }

@@ -1,7 +1,5 @@
 package dev.lockstep.colo.arbiter;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.file.IoPool;
 import dev.lockstep.block.text.TextFile;
 import dev.lockstep.nbd.Address;
@@ -30,6 +28,8 @@ import java.util.concurrent.TimeoutException;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// The connections to an etcd, the login, and the members' addresses. Several [Etcd] clients may share them.
 /// Thread-safe.
@@ -180,7 +180,7 @@ final class EtcdSession implements AutoCloseable {
                 .put("password", TextFile.strip(TextFile.read(password).text()));
         return json(send(post(member, "auth/authenticate", user, ""), EtcdLogin.TIMEOUT, SlowCheck.NONE))
                 .path("token")
-                .asText();
+                .asString();
     }
 
     /// Reads a path that needs no login, such as `metrics`.
@@ -265,7 +265,7 @@ final class EtcdSession implements AutoCloseable {
         }
         String text = response.body().strip();
         String message = text.startsWith("{")
-                ? Json.parse(text).path("message").asText()
+                ? Json.parse(text).path("message").asString()
                 : text.lines().findFirst().orElse("");
         throw new IOException(
                 message.isEmpty()

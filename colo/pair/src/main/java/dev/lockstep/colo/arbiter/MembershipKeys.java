@@ -1,8 +1,5 @@
 package dev.lockstep.colo.arbiter;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ArrayNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.colo.machine.Claim;
 import dev.lockstep.colo.machine.Identity;
 import dev.lockstep.colo.machine.Membership;
@@ -10,6 +7,9 @@ import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.util.Optional;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ArrayNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// Reads and replaces the membership records in etcd. A subclass sends the requests. Thread-safe.
 ///

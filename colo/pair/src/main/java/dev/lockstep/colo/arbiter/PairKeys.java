@@ -1,7 +1,5 @@
 package dev.lockstep.colo.arbiter;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.colo.machine.Claim.Grant;
 import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Nonce;
@@ -11,6 +9,8 @@ import java.io.IOException;
 import java.util.Locale;
 import java.util.Optional;
 import java.util.stream.Stream;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// The keys of one pair under `lockstep/PAIR/`, as one linearizable read returned them.
 ///
@@ -76,7 +76,7 @@ record PairKeys(
     private static JsonNode find(JsonNode response, String key) {
         return response.path("kvs")
                 .valueStream()
-                .filter(entry -> entry.path("key").asText().equals(key))
+                .filter(entry -> entry.path("key").asString().equals(key))
                 .findFirst()
                 .orElseGet(() -> Json.object().path(key));
     }

@@ -1,10 +1,5 @@
 package dev.lockstep.colo.history;
 
-import com.fasterxml.jackson.core.JsonProcessingException;
-import com.fasterxml.jackson.databind.DeserializationFeature;
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.json.JsonMapper;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.journal.SegmentSource;
 import dev.lockstep.block.journal.SnapshotDevice;
 import dev.lockstep.block.journal.SnapshotScrub;
@@ -19,6 +14,11 @@ import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.time.Duration;
 import java.util.List;
+import tools.jackson.core.JacksonException;
+import tools.jackson.databind.DeserializationFeature;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.json.JsonMapper;
+import tools.jackson.databind.node.ObjectNode;
 
 /// Runs the [HistoryCommands] of one member. Not thread-safe.
 final class HistoryClient implements SegmentSource, AutoCloseable {
@@ -65,7 +65,7 @@ final class HistoryClient implements SegmentSource, AutoCloseable {
     private <T> T call(String command, ObjectNode arguments, Class<T> reply) throws IOException, InterruptedException {
         try {
             return REPLIES.treeToValue(monitor.execute(command, arguments), reply);
-        } catch (JsonProcessingException e) {
+        } catch (JacksonException e) {
             throw new IOException("the reply to %s is invalid: %s".formatted(command, e.getOriginalMessage()), e);
         }
     }

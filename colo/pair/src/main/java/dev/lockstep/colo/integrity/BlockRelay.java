@@ -1,7 +1,5 @@
 package dev.lockstep.colo.integrity;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.colo.machine.Timing;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.qmp.Json;
@@ -15,6 +13,8 @@ import java.util.concurrent.LinkedTransferQueue;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TransferQueue;
 import java.util.concurrent.atomic.AtomicLong;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// Carries the commands of a `BlockExchange` from a pair's secondary to its primary, whose address it may not have.
 /// Thread-safe.
@@ -103,9 +103,9 @@ public final class BlockRelay implements BlockLink {
     public static void serve(BlockLink secondary, BlockLink primary) throws IOException, InterruptedException {
         JsonNode request = secondary.execute(RELAY, Json.of(new Result(0, "")));
         while (request.path("arguments") instanceof ObjectNode arguments) {
-            String data = primary.execute(request.path("execute").asText(), arguments)
+            String data = primary.execute(request.path("execute").asString(), arguments)
                     .path("data")
-                    .asText();
+                    .asString();
             request = secondary.execute(
                     RELAY, Json.of(new Result(request.path("call").asLong(), data)));
         }

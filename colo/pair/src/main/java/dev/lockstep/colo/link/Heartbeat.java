@@ -1,7 +1,5 @@
 package dev.lockstep.colo.link;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Timing;
@@ -14,6 +12,8 @@ import java.time.Duration;
 import java.util.Optional;
 import java.util.concurrent.locks.LockSupport;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// Sends the heartbeats of one session. A broken connection is reported at once; the state machine detects silence.
 ///

@@ -1,7 +1,5 @@
 package dev.lockstep.colo.link;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.colo.machine.Timing;
@@ -34,6 +32,8 @@ import java.util.function.ToLongFunction;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// The one connection over which this process polls all volumes of another host together.
 ///
@@ -333,7 +333,7 @@ public final class HostLink {
                     poll.outcome = outcome;
                     poll.changed = true;
                     boolean lacksCommand =
-                            outcome.path("class").asText().equals(ErrorClass.COMMAND_NOT_FOUND.wireName());
+                            outcome.path("class").asString().equals(ErrorClass.COMMAND_NOT_FOUND.wireName());
                     boolean _ = lacksCommand ? absent.add(poll.volume) : absent.remove(poll.volume);
                 }
             }
@@ -425,8 +425,8 @@ public final class HostLink {
             JsonNode value = poll.outcome.get("return");
             if (value == null) {
                 throw new QmpException(
-                        ErrorClass.of(poll.outcome.path("class").asText()),
-                        poll.outcome.path("desc").asText());
+                        ErrorClass.of(poll.outcome.path("class").asString()),
+                        poll.outcome.path("desc").asString());
             }
             poll.listener.replied(value, sentNanos);
         } catch (IOException e) {

@@ -1,6 +1,5 @@
 package dev.lockstep.colo.link;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.colo.machine.Member;
@@ -15,6 +14,7 @@ import dev.lockstep.qmp.QmpException;
 import dev.lockstep.qmp.VolumeSelector;
 import java.io.IOException;
 import java.time.Duration;
+import tools.jackson.databind.JsonNode;
 
 /// The addresses of the other node.
 ///

@@ -1,6 +1,5 @@
 package dev.lockstep.colo.link;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Member;
@@ -19,6 +18,7 @@ import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.function.ToLongFunction;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
 
 /// Carries a node's requests to its peer or to the other members, and sends the heartbeat of each session of a primary.
 ///

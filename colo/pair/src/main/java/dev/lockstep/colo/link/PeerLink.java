@@ -1,7 +1,5 @@
 package dev.lockstep.colo.link;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.colo.machine.DiskContent;
 import dev.lockstep.colo.machine.Message;
 import dev.lockstep.colo.protocol.LinkProtocol;
@@ -21,6 +19,8 @@ import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.concurrent.locks.LockSupport;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// The connections to one peer's monitor. The one for requests is opened on demand and kept. The one for
 /// the heartbeat is opened before a join, and handed over when the session begins.

@@ -2,8 +2,6 @@ package dev.lockstep.colo.node;
 
 import static dev.lockstep.block.checksum.ChecksumFile.BLOCK_BYTES;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.checksum.BadBlock;
@@ -41,6 +39,8 @@ import java.util.Optional;
 import java.util.concurrent.Semaphore;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// The monitor commands with which nodes repair each other's bad blocks, and their client. Thread-safe.
 ///

@@ -1,7 +1,5 @@
 package dev.lockstep.colo.node;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.colo.Side;
 import dev.lockstep.colo.Status;
 import dev.lockstep.colo.machine.FailoverTo;
@@ -10,6 +8,8 @@ import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.util.List;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// The base of the released entry points, which pass every call to a [ReplicaNode].
 ///

@@ -1,6 +1,5 @@
 package dev.lockstep.colo.node;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.filter.throttle.ThrottleGroup;
@@ -43,6 +42,7 @@ import java.util.Set;
 import java.util.concurrent.CountDownLatch;
 import java.util.stream.Collectors;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
 
 /// Carries out the actions of a node's state machine, and owns its current [DataPath].
 final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConnection.Host, AutoCloseable {

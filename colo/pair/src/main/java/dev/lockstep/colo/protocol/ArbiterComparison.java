@@ -1,6 +1,5 @@
 package dev.lockstep.colo.protocol;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.colo.arbiter.StoreIdentity;
 import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.Membership;
@@ -18,6 +17,7 @@ import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
+import tools.jackson.databind.JsonNode;
 
 /// Finds out whether the nodes of a volume use the same etcd cluster. Two clusters would each grant a claim.
 ///
@@ -87,7 +87,7 @@ public final class ArbiterComparison {
         String ours = client.storeId();
         LinkProtocol.Call call = new LinkProtocol.Call(
                 COMMAND, Json.object().put("primary", primary(node.get())).put("store", ours));
-        String theirs = transport.execute(member, call).path("store").asText();
+        String theirs = transport.execute(member, call).path("store").asString();
         sent.put(member, new Exchange(ours, theirs));
         if (!storeIdAgainst(theirs).equals(ours)) {
             send(member);

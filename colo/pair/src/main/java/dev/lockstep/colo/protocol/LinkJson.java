@@ -1,8 +1,5 @@
 package dev.lockstep.colo.protocol;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ArrayNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Identity;
 import dev.lockstep.colo.machine.Nonce;
@@ -15,6 +12,9 @@ import java.util.List;
 import java.util.Locale;
 import java.util.Optional;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ArrayNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// Converts the state machine's values to and from the JSON of the commands between nodes.
 ///
@@ -36,7 +36,7 @@ public final class LinkJson {
     public static Identity identity(JsonNode json) throws QmpException {
         List<Nonce> ancestors = new ArrayList<>();
         for (JsonNode ancestor : member(json, "ancestors")) {
-            ancestors.add(nonce(ancestor.asText()));
+            ancestors.add(nonce(ancestor.asString()));
         }
         long epoch = integer(json, "epoch");
         if (epoch < 0 || ancestors.size() > Identity.ANCESTORS_MAX) {
@@ -80,7 +80,7 @@ public final class LinkJson {
     }
 
     static <E extends Enum<E>> E constant(Class<E> type, JsonNode json, String name) throws QmpException {
-        String text = member(json, name).asText();
+        String text = member(json, name).asString();
         for (E constant : type.getEnumConstants()) {
             if (label(constant).equals(text)) {
                 return constant;
@@ -90,7 +90,7 @@ public final class LinkJson {
     }
 
     public static Nonce nonce(JsonNode json, String name) throws QmpException {
-        return nonce(member(json, name).asText());
+        return nonce(member(json, name).asString());
     }
 
     private static Nonce nonce(String text) throws QmpException {

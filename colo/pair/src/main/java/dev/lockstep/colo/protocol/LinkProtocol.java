@@ -7,8 +7,6 @@ import static dev.lockstep.colo.protocol.LinkJson.label;
 import static dev.lockstep.colo.protocol.LinkJson.member;
 import static dev.lockstep.colo.protocol.LinkJson.nonce;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.colo.machine.BufferUse;
 import dev.lockstep.colo.machine.DiskContent;
 import dev.lockstep.colo.machine.Diverged;
@@ -40,6 +38,8 @@ import java.util.regex.Pattern;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// Carries the state machine's [Message]s: each request is a command of the peer's monitor, and each
 /// reply is its return value.
@@ -483,7 +483,7 @@ public final class LinkProtocol {
     /// Reads the names of the peer's unproven disks from the return value of `colo-query-identity`.
     public static Set<String> unprovenDisks(JsonNode known) throws IOException {
         return known.has("unproven")
-                ? known.get("unproven").valueStream().map(JsonNode::asText).collect(Collectors.toSet())
+                ? known.get("unproven").valueStream().map(JsonNode::asString).collect(Collectors.toSet())
                 : common(known).disks().keySet();
     }
 
@@ -518,7 +518,7 @@ public final class LinkProtocol {
 
     /// Reads from the reply to a heartbeat why the secondary cannot connect to this node.
     public static Optional<String> returnPathFault(JsonNode reply) {
-        return Optional.ofNullable(reply.path("cannot-connect").textValue());
+        return Optional.ofNullable(reply.path("cannot-connect").stringValue(null));
     }
 
     /// Whether the reply to a heartbeat announces requests for blocks.
@@ -569,7 +569,7 @@ public final class LinkProtocol {
 
     /// Reads the peer's names and sizes from the return value of `colo-query-identity`.
     public static Common common(JsonNode known) throws IOException {
-        return new Common(member(known, "name").asText(), integer(known, "size"));
+        return new Common(member(known, "name").asString(), integer(known, "size"));
     }
 
     static ObjectNode encode(Message.Reply reply) {

@@ -4,8 +4,6 @@ import static dev.lockstep.colo.protocol.LinkJson.bool;
 import static dev.lockstep.colo.protocol.LinkJson.integer;
 import static dev.lockstep.colo.protocol.LinkJson.member;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.colo.machine.Enrolment;
 import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.Membership;
@@ -19,6 +17,8 @@ import java.util.List;
 import java.util.Optional;
 import java.util.Set;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// The part of the [LinkProtocol] that only the members of a volume with a membership record use.
 final class MemberProtocol {
@@ -150,10 +150,11 @@ final class MemberProtocol {
             return Optional.empty();
         }
         try {
-            Optional<Membership> membership =
-                    Optional.ofNullable(json.path("membership").textValue()).map(Membership::parse);
+            Optional<Membership> membership = Optional.ofNullable(
+                            json.path("membership").stringValue(null))
+                    .map(Membership::parse);
             return Optional.of(new Message.View(
-                    new Enrolment(member(json, "name").asText(), membership),
+                    new Enrolment(member(json, "name").asString(), membership),
                     bool(json, "hears-primary"),
                     bool(json, "working"),
                     integer(json, "sweep"),
@@ -166,9 +167,9 @@ final class MemberProtocol {
     static Message.Named named(JsonNode json) throws QmpException {
         try {
             return new Message.Named(new Member(
-                    member(json, "name").asText(),
-                    member(json, "listen").asText(),
-                    member(json, "monitor").asText()));
+                    member(json, "name").asString(),
+                    member(json, "listen").asString(),
+                    member(json, "monitor").asString()));
         } catch (IllegalArgumentException e) {
             throw new QmpException(String.valueOf(e.getMessage()));
         }

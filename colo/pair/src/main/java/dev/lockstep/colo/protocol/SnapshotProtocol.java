@@ -1,8 +1,5 @@
 package dev.lockstep.colo.protocol;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ArrayNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Message;
 import dev.lockstep.colo.machine.Nonce;
@@ -16,6 +13,9 @@ import java.util.List;
 import java.util.Locale;
 import java.util.Optional;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ArrayNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// The part of the [LinkProtocol] that only the members of a volume with snapshots use.
 final class SnapshotProtocol {
@@ -114,10 +114,10 @@ final class SnapshotProtocol {
     static Message.SnapshotList list(JsonNode json) throws QmpException {
         try {
             List<Nonce> ids = new ArrayList<>();
-            LinkJson.member(json, "ids").forEach(id -> ids.add(Nonce.parse(id.asText())));
+            LinkJson.member(json, "ids").forEach(id -> ids.add(Nonce.parse(id.asString())));
             return new Message.SnapshotList(
                     List.copyOf(ids),
-                    Optional.ofNullable(json.path("anchor").textValue()).map(Nonce::parse));
+                    Optional.ofNullable(json.path("anchor").stringValue(null)).map(Nonce::parse));
         } catch (IllegalArgumentException e) {
             throw new QmpException("invalid snapshot ID: " + e.getMessage());
         }

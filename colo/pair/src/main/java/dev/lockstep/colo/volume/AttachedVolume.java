@@ -1,7 +1,5 @@
 package dev.lockstep.colo.volume;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.Shutdown;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.colo.link.Peer;
@@ -19,6 +17,8 @@ import java.util.Map;
 import java.util.concurrent.CountDownLatch;
 import java.util.function.UnaryOperator;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// Serves the volume of a pair on a host that has no disk, as `lockstep colo attach` does.
 ///

@@ -1,7 +1,5 @@
 package dev.lockstep.colo.volume;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.colo.link.HostLink;
 import dev.lockstep.colo.link.Peer;
 import dev.lockstep.colo.machine.Timing;
@@ -17,6 +15,8 @@ import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.concurrent.locks.LockSupport;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// One node that a [Forwarder] polls because it may be the primary.
 ///
@@ -121,7 +121,7 @@ final class Candidate implements HostLink.Listener {
     private Optional<VolumeProtocol.Offer> decode(JsonNode reply) throws QmpException {
         unsupported = false;
         lacksCommand = false;
-        String name = reply.path("pair").asText();
+        String name = reply.path("pair").asString();
         if (!name.equals(peer.target().export())) {
             condition = "belongs to the pair '%s'".formatted(name);
             return Optional.empty();

@@ -2,7 +2,6 @@ package dev.lockstep.colo.volume;
 
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.Attempts;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Shutdown;
@@ -30,6 +29,7 @@ import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
+import tools.jackson.databind.node.ObjectNode;
 
 /// A volume on one host: its exports, its clients and their route to the primary.
 ///

@@ -1,8 +1,5 @@
 package dev.lockstep.colo.volume;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ArrayNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.colo.machine.Identity;
 import dev.lockstep.colo.machine.Member;
@@ -24,6 +21,9 @@ import java.util.Optional;
 import java.util.concurrent.TimeUnit;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ArrayNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// The monitor commands with which another host finds the primary and acquires the volume. The data then
 /// travels over NBD, to the exports `PAIR/TOKEN/DISK` of the primary's `--listen` address.
@@ -207,9 +207,9 @@ public final class VolumeProtocol {
         List<Member> members = new ArrayList<>();
         for (JsonNode it : json.get("members")) {
             members.add(new Member(
-                    LinkJson.member(it, "name").asText(),
-                    LinkJson.member(it, "listen").asText(),
-                    LinkJson.member(it, "monitor").asText()));
+                    LinkJson.member(it, "name").asString(),
+                    LinkJson.member(it, "listen").asString(),
+                    LinkJson.member(it, "monitor").asString()));
         }
         if (members.size() > MEMBERS_MAX) {
             throw new QmpException("a volume cannot have %d members".formatted(members.size()));
@@ -229,7 +229,7 @@ public final class VolumeProtocol {
             if (size < 0 || block < 1 || block > Integer.MAX_VALUE || Long.bitCount(block) != 1) {
                 throw new QmpException("this disk is impossible: " + disk);
             }
-            disks.add(new VolumeDisk.Description(LinkJson.member(disk, "name").asText(), size, (int) block));
+            disks.add(new VolumeDisk.Description(LinkJson.member(disk, "name").asString(), size, (int) block));
         }
         return Optional.of(new Offer(
                 LinkJson.nonce(json, "token"),

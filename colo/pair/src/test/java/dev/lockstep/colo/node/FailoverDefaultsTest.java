@@ -204,7 +204,7 @@ class FailoverDefaultsTest {
     private String failOver() throws Exception {
         crash("a");
         await().atMost(TIMEOUT).until(() -> node("b").status().state() == State.DEGRADED);
-        return node("b").execute("colo-failover", Json.object()).path("to").asText();
+        return node("b").execute("colo-failover", Json.object()).path("to").asString();
     }
 
     private void crash(String host) throws IOException {

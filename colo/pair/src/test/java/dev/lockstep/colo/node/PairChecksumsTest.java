@@ -624,7 +624,7 @@ class PairChecksumsTest {
     }
 
     private String diskState(String host) {
-        return node(host).status().toJson().path("disk").asText();
+        return node(host).status().toJson().path("disk").asString();
     }
 
     private void rollBack() throws Exception {

@@ -1,7 +1,5 @@
 package dev.lockstep.colo.vm;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.colo.node.SupervisedNode;
 import dev.lockstep.colo.vm.qemu.Flash;
 import dev.lockstep.colo.vm.qemu.GuestNetwork;
@@ -27,6 +25,8 @@ import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// One QEMU process with its network filters and its sockets, from its start until it is killed.
 ///

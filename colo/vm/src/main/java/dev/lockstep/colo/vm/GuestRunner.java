@@ -1,6 +1,5 @@
 package dev.lockstep.colo.vm;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.colo.machine.Order;
 import dev.lockstep.colo.machine.ReplicaState;
 import dev.lockstep.colo.machine.Role;
@@ -23,6 +22,7 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 import org.slf4j.event.Level;
+import tools.jackson.databind.JsonNode;
 
 /// Owns this host's guest and its migration stream. It observes them for the [Policy], and carries out the
 /// policy's decisions.

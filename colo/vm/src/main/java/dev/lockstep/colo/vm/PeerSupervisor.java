@@ -1,7 +1,5 @@
 package dev.lockstep.colo.vm;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.colo.link.Peer;
 import dev.lockstep.colo.vm.qemu.Qemu;
 import dev.lockstep.colo.vm.qemu.Unsupported;
@@ -14,6 +12,8 @@ import java.io.IOException;
 import java.nio.channels.ByteChannel;
 import java.time.Duration;
 import java.util.Optional;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// The requests of the primary's supervisor to the secondary's. Each uses a new connection to the peer's
 /// monitor, under the pair's TLS. Thread-safe.
@@ -53,7 +53,7 @@ record PeerSupervisor(Peer peer, Duration timeout) {
     /// @return why the secondary cannot run a standby guest until its configuration changes
     Optional<String> discardStandby() throws IOException, InterruptedException {
         return Optional.ofNullable(
-                execute(DISCARD, Json.object()).path(UNSUPPORTED).textValue());
+                execute(DISCARD, Json.object()).path(UNSUPPORTED).stringValue(null));
     }
 
     /// Sets whether the secondary boots the guest if it is promoted.

@@ -1,6 +1,5 @@
 package dev.lockstep.colo.vm;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.Closer;
 import dev.lockstep.colo.actor.Actor;
 import dev.lockstep.colo.machine.Nonce;
@@ -45,6 +44,7 @@ import java.util.concurrent.atomic.AtomicReference;
 import java.util.concurrent.locks.LockSupport;
 import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
 
 /// The primary's end of one migration stream, from the start of the standby guest until it is discarded.
 ///

@@ -1,6 +1,5 @@
 package dev.lockstep.colo.vm;
 
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Order;
 import dev.lockstep.colo.machine.Role;
@@ -34,6 +33,7 @@ import java.util.function.BooleanSupplier;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
+import tools.jackson.databind.node.ObjectNode;
 
 /// Runs a fault-tolerant virtual machine on one host: the node of its pair, and its QEMU.
 ///
@@ -334,7 +334,7 @@ public final class Supervisor implements AutoCloseable {
         for (long begin = System.nanoTime();
                 System.nanoTime() - begin < peer.timeout().toNanos();
                 Thread.sleep(TICK)) {
-            String origin = peer.status().path("origin").asText();
+            String origin = peer.status().path("origin").asString();
             if (origin.equals(VmStatus.TAKEOVER)) {
                 return;
             }

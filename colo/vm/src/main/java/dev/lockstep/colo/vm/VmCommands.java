@@ -1,12 +1,12 @@
 package dev.lockstep.colo.vm;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.qmp.Json;
 import java.util.List;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
 
 /// The QMP commands that a supervisor adds to the monitor of its node.
 ///

@@ -1,6 +1,5 @@
 package dev.lockstep.repagent.agent;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command;
@@ -15,6 +14,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.TreeSet;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
 
 /// Creates the QMP monitor of `lockstep agent`. `docs/qmp.md` lists its commands.
 ///

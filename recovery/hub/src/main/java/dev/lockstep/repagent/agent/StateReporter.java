@@ -1,6 +1,5 @@
 package dev.lockstep.repagent.agent;
 
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.image.DiskAgent;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpServer;
@@ -14,6 +13,7 @@ import java.util.function.Supplier;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 import org.slf4j.event.Level;
+import tools.jackson.databind.node.ObjectNode;
 
 /// Logs each change of the agent's state once, with its cause, and sends it as a QMP event. Thread-safe.
 final class StateReporter {

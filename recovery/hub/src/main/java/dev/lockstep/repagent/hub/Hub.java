@@ -1,7 +1,5 @@
 package dev.lockstep.repagent.hub;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.Shutdown;
 import dev.lockstep.block.file.SideFiles;
@@ -45,6 +43,8 @@ import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// A running hub. It stores the replicas and journals of the machines whose agents connect, and serves their
 /// recovery points over NBD. Thread-safe.

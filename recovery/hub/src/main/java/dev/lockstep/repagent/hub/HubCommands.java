@@ -1,8 +1,5 @@
 package dev.lockstep.repagent.hub;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ArrayNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.journal.Segment;
 import dev.lockstep.block.journal.StartPoint;
 import dev.lockstep.control.command.Argument;
@@ -26,6 +23,9 @@ import java.util.List;
 import java.util.Objects;
 import java.util.function.UnaryOperator;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ArrayNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// The QMP commands of the hub, which `lockstep hub` uses. `docs/qmp.md` lists them.
 final class HubCommands {

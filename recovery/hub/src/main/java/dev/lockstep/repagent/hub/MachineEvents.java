@@ -1,6 +1,5 @@
 package dev.lockstep.repagent.hub;
 
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.journal.Damage;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.repagent.Message;
@@ -12,6 +11,7 @@ import java.util.stream.Collectors;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 import org.slf4j.event.Level;
+import tools.jackson.databind.node.ObjectNode;
 
 /// Logs each change of a machine's state and each damaged file once, and sends them as QMP events.
 /// The caller serialises the calls.

@@ -6,8 +6,6 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Closer;
@@ -48,6 +46,8 @@ import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// A real agent and a real hub in one process, with a sparse file as the disk.
 class AgentAndHubTest {
@@ -161,11 +161,11 @@ class AgentAndHubTest {
             @Override
             public void event(Event event) {
                 JsonNode data = event.data();
-                assertFalse(data.path("cause").asText().isEmpty());
+                assertFalse(data.path("cause").asString().isEmpty());
                 events.add("%s %s"
                         .formatted(
                                 event.name(),
-                                data.path(data.has("to") ? "to" : "file").asText()));
+                                data.path(data.has("to") ? "to" : "file").asString()));
             }
         }));
     }
@@ -302,9 +302,9 @@ class AgentAndHubTest {
         JsonNode _ = ask("hub-verify", "{}");
         eventually().until(() -> events.contains("HUB_DAMAGE_FOUND V1.raw"));
         assertEquals(
-                "V1.raw", ask("hub-verify-status", "{}").at("/0/damage/0/file").asText());
+                "V1.raw", ask("hub-verify-status", "{}").at("/0/damage/0/file").asString());
         assertEquals(1, status().path("damagedFiles").asInt());
-        assertTrue(status().path("error").asText().contains("V1.raw is damaged"));
+        assertTrue(status().path("error").asString().contains("V1.raw is damaged"));
         assertThrows(BlockException.class, () -> assertReplicated(point, 0));
         Gate _ = protect();
         eventually().until(() -> status().path("damagedFiles").asInt() == 0);

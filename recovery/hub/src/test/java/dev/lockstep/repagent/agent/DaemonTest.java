@@ -8,8 +8,6 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
@@ -38,6 +36,8 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// Tests an agent as an object of the daemon, with its disks as nodes.
 class DaemonTest {
@@ -69,8 +69,8 @@ class DaemonTest {
                             .replace("%s", directory.resolve("hub").toString()));
             run(client, "blockdev-add", node);
             await().atMost(Duration.ofMinutes(1))
-                    .until(() -> status(client).get("state").asText().equals("protected"));
-            assertEquals("V1", status(client).get("volumes").get(0).asText());
+                    .until(() -> status(client).get("state").asString().equals("protected"));
+            assertEquals("V1", status(client).get("volumes").get(0).asString());
             run(client, "block_resize", "{'node-name': 'v1', 'size': 2097152}");
             await().atMost(Duration.ofMinutes(1))
                     .until(() -> hub.execute("hub-status", Json.object())
@@ -110,7 +110,7 @@ class DaemonTest {
             await().atMost(TIMEOUT)
                     .until(() -> run(client, "query-jobs", "{}")
                             .at("/0/status")
-                            .asText()
+                            .asString()
                             .equals("concluded"));
             String node = "{'driver': 'repagent', 'node-name': 'v1', 'agent': 'r', 'volume': 'V1', 'file': {%s}"
                     .formatted(luks);
@@ -284,8 +284,10 @@ class DaemonTest {
 
     private void awaitJob(QmpClient client, String status) {
         await().atMost(TIMEOUT)
-                .until(() ->
-                        run(client, "query-jobs", "{}").at("/0/status").asText().equals(status));
+                .until(() -> run(client, "query-jobs", "{}")
+                        .at("/0/status")
+                        .asString()
+                        .equals(status));
     }
 
     private byte[] replicate(Hub hub, String point) throws Exception {
@@ -303,7 +305,7 @@ class DaemonTest {
                 QmpClient client = protect(monitor, point)) {
             commands.send(client);
             await().atMost(TIMEOUT)
-                    .until(() -> status(client).get("state").asText().equals("protected"));
+                    .until(() -> status(client).get("state").asString().equals("protected"));
             hub.execute("hub-mark", Json.object().put("machine", "vm1").put("name", point));
         }
         try (RemoteDevice disk = RemoteDevice.open(RemoteOptions.of(new NbdUri(socket("past"), "vm1/V1@" + point)))) {
@@ -322,7 +324,8 @@ class DaemonTest {
                 client,
                 "blockdev-add",
                 "{'driver': 'repagent', 'node-name': 'v1', 'agent': 'r', 'volume': 'V1', 'file': {'driver': 'file', 'node-name': 'a', 'filename': '%s'}}");
-        await().atMost(TIMEOUT).until(() -> status(client).get("state").asText().equals("protected"));
+        await().atMost(TIMEOUT)
+                .until(() -> status(client).get("state").asString().equals("protected"));
         return client;
     }
 
@@ -332,7 +335,8 @@ class DaemonTest {
         run(client, "block-export-add", "{'type': 'nbd', 'id': 'e', 'node-name': 'top', 'writable': true}");
         RemoteOptions export = RemoteOptions.of(new NbdUri(socket("a.raw.sock"), "top"));
         ObjectNode machine = Json.object().put("machine", "vm1");
-        await().atMost(TIMEOUT).until(() -> status(client).get("state").asText().equals("protected"));
+        await().atMost(TIMEOUT)
+                .until(() -> status(client).get("state").asString().equals("protected"));
         try (RemoteDevice deposed = RemoteDevice.open(export)) {
             Path guests = directory.resolve("a.raw.repagent.guests");
             await().atMost(TIMEOUT)
@@ -345,7 +349,8 @@ class DaemonTest {
             await().atMost(TIMEOUT)
                     .until(() -> hub.execute("hub-status", machine).toString().contains("are in use"));
         }
-        await().atMost(TIMEOUT).until(() -> status(client).get("state").asText().equals("protected"));
+        await().atMost(TIMEOUT)
+                .until(() -> status(client).get("state").asString().equals("protected"));
         try (RemoteDevice guest = RemoteDevice.open(export)) {
             guest.write(0, ByteBuffer.allocate(512), WriteFlag.NONE);
         }

@@ -7,8 +7,6 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
@@ -51,6 +49,8 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Order;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// Tests a real agent and hub with faults of the disk and the connection.
 @Order(1)
@@ -184,8 +184,8 @@ class ProtectionTest {
         assertTrue(problem.contains("64 KiB of the disk 'V1'"), problem);
         assertTrue(problem.contains("0x30000"), problem);
         JsonNode status = ask("hub-status", "{'machine': 'vm1'}").get(0);
-        assertEquals("protected", status.get("state").asText());
-        assertTrue(status.get("error").asText().contains("64 KiB of its disks"));
+        assertEquals("protected", status.get("state").asString());
+        assertTrue(status.get("error").asString().contains("64 KiB of its disks"));
         byte[] replica = read("vm1/V1");
         byte[] expected = content.clone();
         Arrays.fill(expected, 3 * CLUSTER, 4 * CLUSTER, (byte) 0);
@@ -233,7 +233,7 @@ class ProtectionTest {
             change(guest, 1);
             List<LocalDateTime> times = ask("hub-points", "{'machine': 'vm1'}")
                     .valueStream()
-                    .map(point -> LocalDateTime.parse(point.path("time").asText()))
+                    .map(point -> LocalDateTime.parse(point.path("time").asString()))
                     .sorted()
                     .toList();
             return times.size() > 3

@@ -90,7 +90,7 @@ class CloneTest {
                 site.within(Duration.ofMinutes(1), () -> host.status().problem().contains("OLDER_TOKEN"));
         Matcher command = ACCEPT.matcher(host.status().problem());
         assertTrue(command.find(), host.status().toString());
-        assertTrue(site.status("vm1").path("advice").asText().contains(command.group()));
+        assertTrue(site.status("vm1").path("advice").asString().contains(command.group()));
         assertEquals(1, site.status("vm1").path("agentsAwaitingConsent").asInt());
         return command.group(1);
     }
@@ -167,7 +167,7 @@ class CloneTest {
         UUID generation =
                 UUID.fromString(Json.parse(Files.readString(site.directory().resolve("vm1/machine.json")))
                         .path("generation")
-                        .asText());
+                        .asString());
         int points = site.execute("hub-points", "vm1").size();
         var hub = UnixDomainSocketAddress.of(site.directory().resolveSibling("agents"));
         try (MessageChannel channel = new MessageChannel(SocketChannel.open(hub))) {

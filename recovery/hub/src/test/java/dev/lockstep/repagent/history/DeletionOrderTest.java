@@ -73,7 +73,7 @@ class DeletionOrderTest {
     }
 
     private String error() throws IOException {
-        return site.status("vm1").path("error").asText();
+        return site.status("vm1").path("error").asString();
     }
 
     @Test

@@ -1,6 +1,5 @@
 package dev.lockstep.repagent.history;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.drive.SimulatedDrive;
@@ -12,6 +11,7 @@ import java.nio.ByteBuffer;
 import java.time.Duration;
 import java.util.List;
 import java.util.Set;
+import tools.jackson.databind.JsonNode;
 
 /// Failovers to the hub, and failbacks to the same host or another one.
 final class FailoverMoves extends Moves {
@@ -251,7 +251,7 @@ final class FailoverMoves extends Moves {
 
     private long listedBytes(Machine machine, String name) throws IOException {
         for (JsonNode volume : site.status(machine.name).path("volumes")) {
-            if (volume.path("name").asText().equals(name)) {
+            if (volume.path("name").asString().equals(name)) {
                 return volume.path("bytes").asLong();
             }
         }

@@ -59,7 +59,7 @@ final class Operator {
         Contents found = Contents.read(site, machine, "@" + name);
         found.requireEqual(machine.contents(), Invariant.POINT, "the new point " + machine.name + "@" + name);
         Set<String> listed =
-                Set.copyOf(site.status(machine.name).path("volumes").findValuesAsText("name"));
+                Set.copyOf(site.status(machine.name).path("volumes").findValuesAsString("name"));
         Invariant.TRUTH.require(listed.equals(machine.source.disks.keySet()), "the status lists the volumes " + listed);
         machine.points.check(false);
         return true;
@@ -93,7 +93,7 @@ final class Operator {
     }
 
     private String advice(Machine machine) throws IOException {
-        return site.status(machine.name).path("advice").asText();
+        return site.status(machine.name).path("advice").asString();
     }
 
     private static String problem(Machine machine) throws IOException {
@@ -119,7 +119,7 @@ final class Operator {
     void provideSpace() throws IOException {
         site.drive.setFreeBytes(AMPLE_BYTES);
         for (Machine machine : machines) {
-            if (site.status(machine.name).path("advice").asText().contains("restart the hub")) {
+            if (site.status(machine.name).path("advice").asString().contains("restart the hub")) {
                 site.stopHub();
                 startHub();
             }

@@ -1,6 +1,5 @@
 package dev.lockstep.repagent.history;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.repagent.site.HubSite;
 import java.io.IOException;
 import java.time.Duration;
@@ -11,6 +10,7 @@ import java.util.Map;
 import java.util.Set;
 import java.util.function.Predicate;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
 
 /// Compares the recovery points that the hub lists for a machine with its model.
 final class PointAudit {
@@ -48,8 +48,8 @@ final class PointAudit {
         return site.execute("hub-points", machine.name)
                 .valueStream()
                 .filter(filter)
-                .map(point -> point.path(point.path("name").asText().isEmpty() ? "exactTime" : "name")
-                        .asText())
+                .map(point -> point.path(point.path("name").asString().isEmpty() ? "exactTime" : "name")
+                        .asString())
                 .toList();
     }
 
@@ -107,7 +107,7 @@ final class PointAudit {
                                 Duration.ofMinutes(1),
                                 () -> site.status(machine.name)
                                         .path("error")
-                                        .asText()
+                                        .asString()
                                         .contains("deleted")),
                 loss + " without a report");
         gone.forEach(seen::remove);

@@ -155,7 +155,7 @@ final class SourceMoves extends Moves {
             site.await(() -> !operator.isProtected(machine)
                     || !site.status(machine.name)
                             .path("volumes")
-                            .findValuesAsText("name")
+                            .findValuesAsString("name")
                             .contains(volume));
         } else {
             machine.source.start();

@@ -95,7 +95,7 @@ class CommonHistoryTest {
         String problem = host.status().problem();
         Matcher command = Pattern.compile("lockstep hub accept vm1 (\\w+)").matcher(problem);
         assertTrue(problem.contains(reason) && command.find(), problem);
-        site.await(() -> site.status("vm1").path("advice").asText().contains(command.group()));
+        site.await(() -> site.status("vm1").path("advice").asString().contains(command.group()));
         return command.group(1);
     }
 
@@ -129,12 +129,12 @@ class CommonHistoryTest {
         source.start();
         String id = awaitRejection(source, "V2 has no token");
         assertEquals(1, site.status("vm1").path("agentsAwaitingConsent").asInt());
-        assertTrue(site.status("vm1").path("sentence").asText().contains("consent"));
+        assertTrue(site.status("vm1").path("sentence").asString().contains("consent"));
         assertArrayEquals(lost, site.read("vm1/V2"));
         assertThrows(IOException.class, () -> accept("typo"));
         accept(id);
         assertReplicates(source);
-        assertFalse(site.status("vm1").path("advice").asText().contains(id));
+        assertFalse(site.status("vm1").path("advice").asString().contains(id));
         assertEquals(0, site.status("vm1").path("agentsAwaitingConsent").asInt());
     }
 
@@ -204,11 +204,11 @@ class CommonHistoryTest {
     }
 
     private String advice() throws IOException {
-        return site.status("vm1").path("advice").asText();
+        return site.status("vm1").path("advice").asString();
     }
 
     private boolean hasKeptPoint() throws IOException {
-        return site.execute("hub-points", "vm1").findValuesAsText("kept").contains("true");
+        return site.execute("hub-points", "vm1").findValuesAsString("kept").contains("true");
     }
 
     /// A block device has no times, so only the fingerprint shows its change.

@@ -2,8 +2,6 @@ package dev.lockstep.repagent.site;
 
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.drive.SimulatedDrive.Fault;
@@ -23,6 +21,8 @@ import java.util.List;
 import java.util.Objects;
 import java.util.Random;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// A real hub and the hosts of its agents. Their time runs up to 50 times as fast as real time. `HubSiteTest` is an
 /// example.
@@ -152,7 +152,7 @@ public final class HubSite implements AutoCloseable {
         JsonNode all =
                 SiteRuntime.on(clock, drive, () -> Objects.requireNonNull(hub).execute("hub-status", Json.object()));
         for (JsonNode entry : all) {
-            if (entry.path("name").asText().equals(machine)) {
+            if (entry.path("name").asString().equals(machine)) {
                 return entry;
             }
         }
@@ -160,7 +160,7 @@ public final class HubSite implements AutoCloseable {
     }
 
     public String state(String machine) throws IOException {
-        return status(machine).path("state").asText();
+        return status(machine).path("state").asString();
     }
 
     public void awaitState(String machine, String state) throws IOException {
@@ -184,7 +184,7 @@ public final class HubSite implements AutoCloseable {
     public List<String> names(String machine) throws IOException {
         List<String> names = new ArrayList<>();
         execute("hub-points", machine)
-                .forEach(point -> names.add(point.path("name").asText()));
+                .forEach(point -> names.add(point.path("name").asString()));
         names.removeIf(String::isEmpty);
         return names;
     }

@@ -28,7 +28,7 @@ class HubSiteTest {
 
             source.kill();
 
-            site.await(() -> site.status("vm1").path("error").asText().contains("the agent has disconnected"));
+            site.await(() -> site.status("vm1").path("error").asString().contains("the agent has disconnected"));
             assertFalse(site.status("vm1").path("connected").asBoolean());
             site.drive.set(Fault.NONE);
             site.awaitState("vm1", "behind");

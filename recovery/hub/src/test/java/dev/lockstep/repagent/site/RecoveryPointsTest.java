@@ -6,7 +6,6 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.Slow;
@@ -32,6 +31,7 @@ import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
+import tools.jackson.databind.JsonNode;
 
 /// Tests the volumes, times and ages of recovery points with a real agent and hub.
 @Slow
@@ -150,7 +150,7 @@ class RecoveryPointsTest {
         restartHub();
 
         assertEquals("[\"V1\"]", site.status("vm1").path("removedVolumes").toString());
-        assertEquals(List.of("V2"), site.status("vm1").path("volumes").findValuesAsText("name"));
+        assertEquals(List.of("V2"), site.status("vm1").path("volumes").findValuesAsString("name"));
         assertThrows(IOException.class, () -> site.read("vm1/V1"));
         site.execute("hub-recover", "vm1", "at", point);
         write("vm1/V2");
@@ -239,8 +239,8 @@ class RecoveryPointsTest {
             source.write("V1", 0, new byte[] {(byte) times.size()});
             site.mark("vm1", name);
             for (JsonNode point : site.execute("hub-points", "vm1")) {
-                if (point.path("name").asText().equals(name)) {
-                    times.add(point.path("exactTime").asText());
+                if (point.path("name").asString().equals(name)) {
+                    times.add(point.path("exactTime").asString());
                 }
             }
         }
@@ -258,7 +258,7 @@ class RecoveryPointsTest {
             source.write("V1", 0, Arrays.copyOf(filled(2), 4096));
             JsonNode hub = site.status("vm1");
             var agent = source.status();
-            boolean isBehind = hub.path("state").asText().equals("behind");
+            boolean isBehind = hub.path("state").asString().equals("behind");
             assertTrue(!isBehind || hub.path("lagSeconds").asLong() >= 25, hub.toString());
             assertTrue(agent.state() != State.BEHIND || agent.behindMillis() >= 25_000, agent.toString());
             return isBehind && hub.path("connected").asBoolean() && agent.state() == State.BEHIND;

@@ -5,8 +5,6 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.colo.arbiter.Etcd;
 import dev.lockstep.colo.arbiter.EtcdClient;
 import dev.lockstep.colo.arbiter.EtcdMirror;
@@ -24,6 +22,8 @@ import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.function.BooleanSupplier;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.function.Executable;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// The behaviour of etcd on which the cluster relies. The simulated etcd and a real one must both have it.
 public abstract class EtcdContract {
@@ -143,8 +143,8 @@ public abstract class EtcdContract {
             JsonNode newer = etcd.call(
                     "kv/range",
                     Etcd.prefixRange("a/").put("min_mod_revision", 4).put("keys_only", true));
-            assertEquals(List.of("YS8x"), newer.findValuesAsText("key"));
-            assertEquals(List.of(), newer.findValuesAsText("value"));
+            assertEquals(List.of("YS8x"), newer.findValuesAsString("key"));
+            assertEquals(List.of(), newer.findValuesAsString("value"));
             assertEquals(2, newer.path("count").asInt());
 
             assertEquals(
@@ -255,7 +255,7 @@ public abstract class EtcdContract {
     static ObjectNode lease(EtcdClient etcd, String key, int seconds) throws IOException, InterruptedException {
         String id = etcd.call("lease/grant", Json.object().put("TTL", seconds))
                 .path("ID")
-                .asText();
+                .asString();
         JsonNode _ = etcd.call("kv/put", entry(key, "x").put("lease", id));
         return Json.object().put("ID", id);
     }
@@ -300,7 +300,7 @@ public abstract class EtcdContract {
                     etcd.call(member, "cluster/member/list", Json.object()).at("/members/0");
             assertEquals(listed.path("ID"), status.path("leader"));
             assertEquals(listed.path("ID"), status.at("/header/member_id"));
-            assertTrue(listed.at("/clientURLs/0").asText().endsWith("://" + member));
+            assertTrue(listed.at("/clientURLs/0").asString().endsWith("://" + member));
             assertFalse(status.has("errors"));
             assertTrue(etcd.metrics(member).contains("etcd_server_has_leader 1\n"));
 
@@ -308,7 +308,7 @@ public abstract class EtcdContract {
             assertTrue(etcd.status(member).path("errors").toString().contains("alarm:NOSPACE"));
             JsonNode alarms =
                     etcd.call(member, "maintenance/alarm", Json.object().put("action", "GET"));
-            assertEquals("NOSPACE", alarms.at("/alarms/0/alarm").asText());
+            assertEquals("NOSPACE", alarms.at("/alarms/0/alarm").asString());
             assertRejected("database space exceeded", () -> put(etcd, "b", "x"));
             assertRejected("database space exceeded", () -> etcd.call("kv/txn", putAll(entry("b", "x"))));
             assertRejected("database space exceeded", () -> lease(etcd, "b", 60));

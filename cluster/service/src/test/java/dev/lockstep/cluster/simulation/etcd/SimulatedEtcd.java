@@ -1,7 +1,5 @@
 package dev.lockstep.cluster.simulation.etcd;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.cluster.etcd.EtcdMember;
 import dev.lockstep.cluster.simulation.Simulator;
 import dev.lockstep.cluster.simulation.Topology;
@@ -23,6 +21,8 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
 import java.util.function.BiPredicate;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// An etcd cluster in a [Simulator]. A member runs while its machine is on, and serves while it reaches a majority.
 ///
@@ -331,7 +331,7 @@ public final class SimulatedEtcd {
 
     private static String peerAddress(ObjectNode request) {
         return ((Address.Tcp) Address.parse(
-                        URI.create(request.at("/peerURLs/0").asText()).getAuthority()))
+                        URI.create(request.at("/peerURLs/0").asString()).getAuthority()))
                 .host();
     }
 

@@ -1,7 +1,5 @@
 package dev.lockstep.cluster.simulation.etcd;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.cluster.simulation.Topology;
 import dev.lockstep.colo.arbiter.EtcdClient;
 import dev.lockstep.colo.arbiter.EtcdMirror;
@@ -15,6 +13,8 @@ import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Set;
 import java.util.StringJoiner;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// A client of a [SimulatedEtcd] on one machine. Like `Etcd`, it tries the members in turn, beginning with the one
 /// that responded last.

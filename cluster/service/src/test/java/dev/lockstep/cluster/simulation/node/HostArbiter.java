@@ -1,7 +1,5 @@
 package dev.lockstep.cluster.simulation.node;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.colo.arbiter.Etcd;
 import dev.lockstep.colo.arbiter.EtcdClient;
 import dev.lockstep.colo.arbiter.MembershipKeys;
@@ -18,6 +16,8 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Optional;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// The use of etcd by the nodes of one host: the membership records, and the identity of the store.
 final class HostArbiter extends MembershipKeys implements StoreIdentity {
@@ -70,7 +70,7 @@ final class HostArbiter extends MembershipKeys implements StoreIdentity {
             found = read(storeKey());
         }
         revision = found.path("header").path("revision").asLong();
-        storeId = found.path("header").path("cluster_id").asText() + "/"
+        storeId = found.path("header").path("cluster_id").asString() + "/"
                 + Etcd.decode(found.path("kvs").path(0).path("value"));
         return storeId;
     }

@@ -1,6 +1,5 @@
 package dev.lockstep.cluster.simulation.node;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.colo.machine.Action;
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Event.FailureSource;
@@ -21,6 +20,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
 
 /// A replica's requests and heartbeats to the other members, and its changes of the membership record.
 final class PeerLinks {
@@ -70,7 +70,7 @@ final class PeerLinks {
         String store = call(
                 member,
                 peer -> peer.peers.comparison.receive(
-                        sent.path("primary").asText(), sent.path("store").asText()));
+                        sent.path("primary").asString(), sent.path("store").asString()));
         return Json.object().put("store", store);
     }
 

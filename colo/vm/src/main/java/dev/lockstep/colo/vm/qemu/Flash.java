@@ -1,6 +1,5 @@
 package dev.lockstep.colo.vm.qemu;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import java.io.IOException;
 import java.io.RandomAccessFile;
 import java.nio.ByteBuffer;
@@ -10,6 +9,7 @@ import java.util.List;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import java.util.stream.IntStream;
+import tools.jackson.databind.JsonNode;
 
 /// One stream's copy of the guest's writable flash, which holds the UEFI variables. Not thread-safe.
 ///
@@ -45,14 +45,14 @@ public final class Flash {
 
     /// Whether an entry of `query-block` is a flash chip.
     static boolean isFlash(JsonNode device) {
-        return NAME.matcher(device.path("qdev").asText()).find();
+        return NAME.matcher(device.path("qdev").asString()).find();
     }
 
     /// Returns the chips that the guest can write to.
     public static List<Chip> findChips(Qemu qemu) throws IOException, InterruptedException {
         List<Chip> chips = new ArrayList<>();
         for (JsonNode device : qemu.execute("query-block")) {
-            Matcher name = NAME.matcher(device.path("qdev").asText());
+            Matcher name = NAME.matcher(device.path("qdev").asString());
             if (name.find() && !device.at("/inserted/ro").asBoolean(true)) {
                 chips.add(locate(name.group(), qemu.executeHuman("info ramblock")));
             }

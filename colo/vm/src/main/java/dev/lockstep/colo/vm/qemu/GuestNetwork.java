@@ -88,7 +88,7 @@ public final class GuestNetwork implements AutoCloseable {
     /// QMP has no command that lists the backends, and the command line omits those of `-nic` and of the default NIC.
     private Set<String> findBackends() throws IOException, InterruptedException {
         String listing = qemu.execute("human-monitor-command", Json.object().put("command-line", "info network"))
-                .asText();
+                .asString();
         Set<String> backends = new LinkedHashSet<>();
         for (Matcher line = BACKEND.matcher(listing); line.find(); ) {
             String type = line.group(2);

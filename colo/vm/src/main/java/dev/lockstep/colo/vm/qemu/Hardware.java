@@ -1,7 +1,5 @@
 package dev.lockstep.colo.vm.qemu;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.metrics.Queries;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
@@ -9,6 +7,8 @@ import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.stream.Collectors;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// The virtual hardware that a QEMU has made of its arguments. Equal arguments such as `-cpu host` or
 /// `-accel kvm -accel tcg` can give different hardware on two hosts.
@@ -34,14 +34,14 @@ public record Hardware(ObjectNode description) {
                 ACCELERATOR, qemu.execute("query-accelerators", Json.object()).path("enabled"));
         description.set(MACHINE, qemu.execute("qom-get", Json.of(Map.of("path", "/machine", "property", "type"))));
         String cpu =
-                qemu.execute("query-cpus-fast", Json.object()).at("/0/qom-path").asText();
+                qemu.execute("query-cpus-fast", Json.object()).at("/0/qom-path").asString();
         ObjectNode model = description.putObject(CPU);
         for (JsonNode property : qemu.execute("qom-list-get", Json.of(Map.of("paths", List.of(cpu))))
                 .at("/0/properties")) {
-            String name = property.path("name").asText();
+            String name = property.path("name").asString();
             if (MODEL.contains(name)) {
-                model.put(name, property.path("value").asText());
-            } else if (property.path("value").booleanValue()) {
+                model.put(name, property.path("value").asString());
+            } else if (property.path("value").booleanValue(false)) {
                 description.withArray(FEATURES).add(name);
             }
         }
@@ -50,7 +50,7 @@ public record Hardware(ObjectNode description) {
 
     /// Whether the accelerator is TCG.
     public boolean isEmulated() {
-        return description.path(ACCELERATOR).asText().equals("tcg");
+        return description.path(ACCELERATOR).asString().equals("tcg");
     }
 
     /// Rejects a primary whose guest cannot continue on this hardware.
@@ -80,8 +80,8 @@ public record Hardware(ObjectNode description) {
     }
 
     private void requireEqual(JsonNode primary, String path, String what, String remedy) throws Unsupported {
-        String theirs = primary.at(path).asText();
-        String ours = description.at(path).asText();
+        String theirs = primary.at(path).asString();
+        String ours = description.at(path).asString();
         if (!theirs.equals(ours)) {
             throw new Unsupported("the %s is '%s' on the primary and '%s' on the secondary; %s"
                     .formatted(what, theirs, ours, remedy));
@@ -89,7 +89,7 @@ public record Hardware(ObjectNode description) {
     }
 
     private static Set<String> features(JsonNode hardware) {
-        return hardware.path(FEATURES).valueStream().map(JsonNode::asText).collect(Collectors.toSet());
+        return hardware.path(FEATURES).valueStream().map(JsonNode::asString).collect(Collectors.toSet());
     }
 
     private static String difference(Set<String> all, Set<String> except) {

@@ -1,12 +1,12 @@
 package dev.lockstep.colo.vm.qemu;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
+import tools.jackson.databind.JsonNode;
 
 /// Finds state of a guest that is neither in its memory nor on the pair's disks, and that a failover would lose.
 ///
@@ -25,12 +25,12 @@ public final class LocalState {
     static void requireNone(Qemu qemu, List<String> disks) throws IOException, InterruptedException {
         for (JsonNode device : writableOutsidePair(qemu, disks)) {
             if (!Flash.isFlash(device)) {
-                throw notReplicated(device.at("/inserted/file").asText());
+                throw notReplicated(device.at("/inserted/file").asString());
             }
         }
         for (String parent : List.of("/machine/peripheral", "/machine/peripheral-anon")) {
             for (JsonNode child : qemu.execute("qom-list", Json.object().put("path", parent))) {
-                Matcher type = DEVICES.matcher(child.path("type").asText());
+                Matcher type = DEVICES.matcher(child.path("type").asString());
                 if (type.matches()) {
                     throw new Unsupported(
                             "the device %s keeps state on this host, which a failover would lose; remove that device"
@@ -49,7 +49,7 @@ public final class LocalState {
     /// Returns the images that the guest can write to. The filter of a job has the name of the image below it.
     public static List<String> writableImages(Qemu qemu) throws IOException, InterruptedException {
         return writableOutsidePair(qemu, List.of()).stream()
-                .map(device -> device.at("/inserted/file").asText())
+                .map(device -> device.at("/inserted/file").asString())
                 .toList();
     }
 
@@ -66,7 +66,7 @@ public final class LocalState {
     public static List<String> flashFiles(Qemu qemu, List<String> disks) throws IOException, InterruptedException {
         return writableOutsidePair(qemu, disks).stream()
                 .filter(Flash::isFlash)
-                .map(device -> device.at("/inserted/file").asText())
+                .map(device -> device.at("/inserted/file").asString())
                 .toList();
     }
 
@@ -76,7 +76,7 @@ public final class LocalState {
         for (JsonNode device : qemu.execute("query-block")) {
             JsonNode medium = device.path("inserted");
             if (!medium.path("ro").asBoolean(true)
-                    && !disks.contains(medium.path("node-name").asText())) {
+                    && !disks.contains(medium.path("node-name").asString())) {
                 found.add(device);
             }
         }

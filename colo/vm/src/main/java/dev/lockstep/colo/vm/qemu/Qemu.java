@@ -1,7 +1,5 @@
 package dev.lockstep.colo.vm.qemu;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.posix.Libc;
 import dev.lockstep.metrics.Queries;
 import dev.lockstep.nbd.Address;
@@ -23,6 +21,8 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 import org.slf4j.event.Level;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// One QEMU process and the supervisor's connection to its monitor. Thread-safe.
 ///
@@ -139,7 +139,7 @@ public final class Qemu implements Queries, AutoCloseable {
             JsonNode stamp = message.path("timestamp");
             Instant time = Instant.ofEpochSecond(
                     stamp.path("seconds").asLong(), stamp.path("microseconds").asLong() * 1000);
-            switch (message.path("event").asText()) {
+            switch (message.path("event").asString()) {
                 case "STOP" -> stopped = time;
                 case "RESUME" -> {
                     if (stopped != null) {
@@ -150,7 +150,7 @@ public final class Qemu implements Queries, AutoCloseable {
                 // With `-action shutdown=pause`, a user can restart a guest that has powered off.
                 case "RESET" -> poweredOff = false;
                 case "SHUTDOWN" -> {
-                    String reason = message.path("data").path("reason").asText();
+                    String reason = message.path("data").path("reason").asString();
                     shutdownNanos = System.nanoTime();
                     poweredOff = POWER_OFF.contains(reason);
                     terminating = reason.equals("host-signal");
@@ -173,7 +173,7 @@ public final class Qemu implements Queries, AutoCloseable {
     /// Runs a command of the human monitor, and returns its output.
     String executeHuman(String commandLine) throws IOException, InterruptedException {
         return execute("human-monitor-command", Json.object().put("command-line", commandLine))
-                .asText();
+                .asString();
     }
 
     public long pid() {

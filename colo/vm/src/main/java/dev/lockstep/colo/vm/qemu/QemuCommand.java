@@ -1,7 +1,5 @@
 package dev.lockstep.colo.vm.qemu;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.Urls;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Deadline;
@@ -18,6 +16,8 @@ import java.util.Set;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import java.util.stream.IntStream;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// The user's QEMU command line: its validation, its comparison with the peer's, and the supervisor's additions.
 ///
@@ -122,14 +122,14 @@ public final class QemuCommand {
     /// Rejects a primary whose guest this QEMU cannot continue.
     public void requireSame(JsonNode primary) throws Unsupported {
         requireSupported();
-        String theirVersion = primary.path("version").asText();
+        String theirVersion = primary.path("version").asString();
         if (!theirVersion.equals(version)) {
             throw new Unsupported(
                     "the primary has QEMU %s and the secondary QEMU %s; install the same version on both hosts"
                             .formatted(theirVersion, version));
         }
         List<String> theirs =
-                primary.path("arguments").valueStream().map(JsonNode::asText).toList();
+                primary.path("arguments").valueStream().map(JsonNode::asString).toList();
         List<String> ours = guestArguments();
         for (int at = 0; at < Math.max(ours.size(), theirs.size()); at++) {
             if (at == ours.size() || at == theirs.size() || !ours.get(at).equals(theirs.get(at))) {

@@ -1,8 +1,5 @@
 package dev.lockstep.colo.vm.qemu;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ArrayNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.colo.actor.Actor;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpException;
@@ -11,6 +8,9 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
 import java.util.Set;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ArrayNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// The QMP commands that start, drive and end QEMU's COLO migration.
 ///
@@ -35,23 +35,26 @@ public record QemuMigration(Qemu qemu, Duration interval) {
     ///
     /// @param disks the node names of the pair's disks
     public void enable(List<String> disks) throws IOException, InterruptedException {
-        String target = qemu.execute("query-target").path("arch").asText();
+        String target = qemu.execute("query-target").path("arch").asString();
         if (!target.equals("x86_64") && !target.equals("i386")) {
             throw new Unsupported("only x86 guests can be protected, and this QEMU emulates " + target);
         }
         LocalState.requireNone(qemu, disks);
         for (JsonNode capability : qemu.execute("query-migrate-capabilities")) {
-            String name = capability.path("capability").asText();
+            String name = capability.path("capability").asString();
             if (capability.path("state").asBoolean() && !REQUIRED.contains(name) && !HARMLESS.contains(name)) {
                 throw new Unsupported("QEMU's migration capability '%s' is not supported; turn it off".formatted(name));
             }
         }
         JsonNode blocker = qemu.execute("query-migrate").path("blocked-reasons").path(0);
-        if (blocker.isTextual()) {
+        if (blocker.isString()) {
             throw new Unsupported(
-                    "QEMU cannot migrate this guest (%s); remove that device".formatted(blocker.asText()));
+                    "QEMU cannot migrate this guest (%s); remove that device".formatted(blocker.asString()));
         }
-        if (!qemu.execute("query-migrate-parameters").path("tls-creds").asText().isEmpty()) {
+        if (!qemu.execute("query-migrate-parameters")
+                .path("tls-creds")
+                .asString()
+                .isEmpty()) {
             throw new Unsupported(
                     "QEMU's migration parameter 'tls-creds' is set; clear it, because the stream uses the pair's TLS");
         }
@@ -149,11 +152,11 @@ public record QemuMigration(Qemu qemu, Duration interval) {
         if (qemu.takeColoExit()) {
             JsonNode _ = qemu.execute("x-colo-lost-heartbeat");
         }
-        String status = qemu.execute("query-migrate").path("status").asText();
+        String status = qemu.execute("query-migrate").path("status").asString();
         if (wake && status.equals("colo")) {
             checkpoint();
         }
         return ENDED.contains(status)
-                && !qemu.execute("query-status").path("status").asText().equals("colo");
+                && !qemu.execute("query-status").path("status").asString().equals("colo");
     }
 }

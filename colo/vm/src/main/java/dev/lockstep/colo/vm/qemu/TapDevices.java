@@ -1,6 +1,5 @@
 package dev.lockstep.colo.vm.qemu;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.nbd.Deadline;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
@@ -19,6 +18,7 @@ import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
+import tools.jackson.databind.JsonNode;
 
 /// Watches the tap devices that one QEMU has opened, with `ip link`. Thread-safe.
 ///
@@ -107,8 +107,8 @@ public final class TapDevices implements AutoCloseable {
                 throw new IOException("`%s` has failed".formatted(String.join(" ", command)));
             }
             Map<String, String> found = new HashMap<>();
-            links.forEach(link ->
-                    found.put(link.path("ifname").asText(), link.path("master").asText()));
+            links.forEach(link -> found.put(
+                    link.path("ifname").asString(), link.path("master").asString()));
             masters = found;
         } finally {
             ip.destroyForcibly();

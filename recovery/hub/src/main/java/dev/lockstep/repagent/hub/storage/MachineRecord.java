@@ -1,7 +1,5 @@
 package dev.lockstep.repagent.hub.storage;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.Digests;
 import dev.lockstep.block.journal.LocalDirectory;
 import dev.lockstep.block.journal.Segment;
@@ -19,6 +17,8 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 import org.slf4j.event.Level;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// The metadata of a machine, stored in `machine.json` and a copy of it.
 ///
@@ -117,7 +117,7 @@ public record MachineRecord(
                 throw new IOException("its version is not " + VERSION);
             }
             JsonNode stored = json instanceof ObjectNode members ? members.remove(CHECKSUM) : null;
-            if (stored != null && !stored.asText().equals(checksum(json))) {
+            if (stored != null && !stored.asString().equals(checksum(json))) {
                 throw new IOException(
                         "it is damaged (checksum mismatch). Restore it; if you edited it, delete its member '%s'"
                                 .formatted(CHECKSUM));
@@ -133,21 +133,21 @@ public record MachineRecord(
             List<Volume> volumes = new ArrayList<>();
             for (JsonNode volume : json.path("volumes")) {
                 volumes.add(new Volume(
-                        volume.path("name").asText(), volume.path("bytes").asLong()));
+                        volume.path("name").asString(), volume.path("bytes").asLong()));
             }
             JsonNode recovered = json.path("recovered");
             return new MachineRecord(
-                    UUID.fromString(json.path("generation").asText()),
+                    UUID.fromString(json.path("generation").asString()),
                     List.copyOf(volumes),
                     recovered.isObject()
                             ? new Recovered(
                                     recovered.path("segment").asLong(),
-                                    UUID.fromString(recovered.path("before").asText()),
+                                    UUID.fromString(recovered.path("before").asString()),
                                     recovered.path("returning").asBoolean(),
                                     recovered.path("attempt").asInt())
                             : null,
                     json.path("kept").valueStream().map(JsonNode::asLong).toList(),
-                    json.path("unsaved").valueStream().map(JsonNode::asText).toList());
+                    json.path("unsaved").valueStream().map(JsonNode::asString).toList());
         } catch (NoSuchFileException e) {
             throw new IOException("%s is missing. Restore it".formatted(file), e);
         } catch (IOException | IllegalArgumentException e) {

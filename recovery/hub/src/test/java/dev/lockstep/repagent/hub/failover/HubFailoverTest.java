@@ -6,8 +6,6 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.Seeds;
@@ -42,6 +40,8 @@ import org.junit.jupiter.api.function.Executable;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// Failovers and failbacks between a real agent and a real hub.
 @Slow
@@ -125,8 +125,8 @@ class HubFailoverTest {
     }
 
     private void acceptAgent() throws IOException {
-        site.await(() -> site.status("vm1").path("advice").asText().contains("hub accept"));
-        String id = site.status("vm1").path("advice").asText().replaceAll(".*hub accept vm1 (\\w+).*", "$1");
+        site.await(() -> site.status("vm1").path("advice").asString().contains("hub accept"));
+        String id = site.status("vm1").path("advice").asString().replaceAll(".*hub accept vm1 (\\w+).*", "$1");
         site.execute("hub-accept", "vm1", "agent", id);
     }
 
@@ -256,12 +256,12 @@ class HubFailoverTest {
         addVolume(expected);
         restartWithoutEpochs();
         recover("at", "blank");
-        assertTrue(site.status("vm1").path("advice").asText().contains("has grown since"));
+        assertTrue(site.status("vm1").path("advice").asString().contains("has grown since"));
         byte[] written = writeOnHub();
         source.hasGuest = true;
         source.link.heal();
         site.execute("hub-return", "vm1");
-        site.await(() -> site.status("vm1").path("error").asText().contains("Stop the guest"));
+        site.await(() -> site.status("vm1").path("error").asString().contains("Stop the guest"));
         if (isWritten) {
             try (RemoteDevice guest = site.connect("vm1/V2")) {
                 guest.write(0, ByteBuffer.wrap(data(512)), WriteFlag.DURABLE);
@@ -327,7 +327,7 @@ class HubFailoverTest {
         Files.write(file, early);
         site.startHub();
         assertThrows(IOException.class, () -> site.read("vm1/V1"));
-        String error = site.status("vm1").path("error").asText();
+        String error = site.status("vm1").path("error").asString();
         assertTrue(error.contains("truncate -s %d '%s'".formatted(BYTES, file)), error);
         // An earlier release extends the map but not the data file, so a restore would lose its writes.
         assertTrue(error.contains("after a downgrade, nothing is missing"), error);
@@ -382,7 +382,7 @@ class HubFailoverTest {
         Files.write(Path.of(map + ".copy"), early);
         site.startHub();
         assertThrows(IOException.class, () -> site.read("vm1/V1"));
-        String error = site.status("vm1").path("error").asText();
+        String error = site.status("vm1").path("error").asString();
         Path file = map.resolveSibling("V1.recovered.data");
         assertTrue(
                 error.contains("lacks 4 KiB") && error.contains("truncate -s %d '%s'".formatted(BYTES, file)), error);
@@ -432,7 +432,7 @@ class HubFailoverTest {
             byte[] written = writeOnHub();
             site.execute("hub-return", "vm1");
             source.start();
-            site.await(() -> site.status("vm1").path("error").asText().contains("are in use"));
+            site.await(() -> site.status("vm1").path("error").asString().contains("are in use"));
             Path file = source.stateDirectory().resolve("V1.repagent.guests");
             String problem = source.status().problem();
             assertTrue(problem.contains("process " + guest.pid()) && problem.contains("delete " + file), problem);
@@ -520,7 +520,7 @@ class HubFailoverTest {
         if (isReturning) {
             source.hasGuest = true;
             site.execute("hub-return", "vm1");
-            site.await(() -> site.status("vm1").path("error").asText().contains("Stop the guest"));
+            site.await(() -> site.status("vm1").path("error").asString().contains("Stop the guest"));
         }
         site.killHub(false);
         source.hasGuest = false;
@@ -630,7 +630,7 @@ class HubFailoverTest {
         byte[] written = writeOnHub();
         site.execute("hub-return", "vm1");
         source.link.heal();
-        site.await(() -> site.status("vm1").path("error").asText().contains("Stop the guest"));
+        site.await(() -> site.status("vm1").path("error").asString().contains("Stop the guest"));
         assertFalse(site.within(Duration.ofSeconds(20), this::sourceAcceptsWrite));
         assertEquals("returning", site.state("vm1"));
         source.hasGuest = false;
@@ -649,7 +649,7 @@ class HubFailoverTest {
         site.execute("hub-return", "vm1");
         source.start();
         acceptAgent();
-        site.await(() -> site.status("vm1").path("error").asText().contains("grow the disk"));
+        site.await(() -> site.status("vm1").path("error").asString().contains("grow the disk"));
     }
 
     @Test
@@ -682,7 +682,7 @@ class HubFailoverTest {
         site.execute("hub-return", "vm1");
         site.drive.stopAfter(changes);
         source.start();
-        site.await(() -> site.status("vm1").path("error").isTextual()
+        site.await(() -> site.status("vm1").path("error").isString()
                 || !site.state("vm1").equals("returning"));
         site.killHub(true);
         source.kill();

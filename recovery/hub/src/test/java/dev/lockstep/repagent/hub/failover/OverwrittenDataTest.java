@@ -76,8 +76,8 @@ class OverwrittenDataTest {
     }
 
     private String awaitStatus(String key, String fragment) throws IOException {
-        site.await(() -> site.status("vm1").path(key).asText().contains(fragment));
-        return site.status("vm1").path(key).asText();
+        site.await(() -> site.status("vm1").path(key).asString().contains(fragment));
+        return site.status("vm1").path(key).asString();
     }
 
     private String waitingAgent() throws IOException {
@@ -111,7 +111,7 @@ class OverwrittenDataTest {
         site.execute("hub-recover", "vm1");
         site.execute("hub-return", "vm1");
         assertFailedBack(source.contents("V1"));
-        assertEquals("nothing", site.status("vm1").path("advice").asText());
+        assertEquals("nothing", site.status("vm1").path("advice").asString());
     }
 
     @ParameterizedTest
@@ -122,7 +122,7 @@ class OverwrittenDataTest {
         site.execute("hub-return", "vm1");
         site.drive.stopAfter(changes);
         source.link.heal();
-        site.await(() -> site.status("vm1").path("error").isTextual()
+        site.await(() -> site.status("vm1").path("error").isString()
                 || !site.state("vm1").equals("returning"));
         site.killHub(true);
         source.kill();

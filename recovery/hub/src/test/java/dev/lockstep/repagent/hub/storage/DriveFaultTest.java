@@ -68,7 +68,7 @@ class DriveFaultTest {
     }
 
     private String status(String key) throws IOException {
-        return site.status("vm1").path(key).asText();
+        return site.status("vm1").path(key).asString();
     }
 
     private void verify() throws IOException {

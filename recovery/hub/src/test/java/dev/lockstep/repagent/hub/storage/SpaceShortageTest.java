@@ -94,7 +94,7 @@ class SpaceShortageTest {
     }
 
     private void assertError(String part) throws IOException {
-        String error = site.status("busy").path("error").asText();
+        String error = site.status("busy").path("error").asString();
         assertTrue(error.contains(part), error);
     }
 
