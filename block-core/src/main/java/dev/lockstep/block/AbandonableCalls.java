@@ -13,8 +13,6 @@ import org.jspecify.annotations.Nullable;
 ///
 /// A request cannot be cancelled, so an abandoned call continues in the background. It must not use its caller's
 /// buffers.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public final class AbandonableCalls {
     /// No time-out.

@@ -11,14 +11,10 @@ import java.util.function.IntUnaryOperator;
 import org.jspecify.annotations.Nullable;
 
 /// Replaces files atomically and durably. After a power failure, a file has either its old or its new content.
-///
-/// @hidden
 public final class AtomicFile {
     private AtomicFile() {}
 
     /// The new content of a file.
-    ///
-    /// @hidden
     public interface Content {
         /// Writes the content to a temporary file, and sets its owner and permissions. An earlier attempt may have
         /// left that file behind. It may run on another thread, as [FileCalls] describes.

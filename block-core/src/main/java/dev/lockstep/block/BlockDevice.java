@@ -54,8 +54,6 @@ public interface BlockDevice extends Closeable {
     }
 
     /// Whether the device itself encrypts the data that it stores. Filters do not pass it on.
-    ///
-    /// @hidden
     default boolean encrypts() {
         return false;
     }

@@ -7,8 +7,6 @@ import java.util.Locale;
 
 /// The memory budgets of the process, in bytes. They are derived from the JVM's limits, which the launcher derives
 /// from the host's memory or its cgroup's. On a large host each budget has its full size.
-///
-/// @hidden
 public final class Budgets {
     private static final long KIB = 1 << 10;
     private static final long MIB = 1 << 20;

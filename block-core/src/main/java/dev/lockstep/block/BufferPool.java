@@ -8,8 +8,6 @@ import java.util.concurrent.ConcurrentLinkedDeque;
 import java.util.concurrent.atomic.AtomicLong;
 
 /// Page-aligned direct buffers in sizes that are powers of two. It keeps at most [Budgets#IDLE_BUFFERS]. Thread-safe.
-///
-/// @hidden
 public final class BufferPool {
     private static final int SMALLEST_BYTES = 4096;
 

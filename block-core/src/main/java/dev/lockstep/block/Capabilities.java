@@ -50,30 +50,22 @@ public record Capabilities(
     }
 
     /// Returns a copy with other support for FUA.
-    ///
-    /// @hidden
     public Capabilities withFua(Support other) {
         return new Capabilities(
                 readOnly, other, zero, discard, alignment, alignedBuffers, preferredBlockSize, sharedFlush);
     }
 
     /// Returns a copy with other support for discard.
-    ///
-    /// @hidden
     public Capabilities withDiscard(Support other) {
         return new Capabilities(readOnly, fua, zero, other, alignment, alignedBuffers, preferredBlockSize, sharedFlush);
     }
 
     /// Returns a copy with an alignment of offsets and lengths, which accepts buffers at any address.
-    ///
-    /// @hidden
     public Capabilities withAlignment(int bytes) {
         return new Capabilities(readOnly, fua, zero, discard, bytes, false, preferredBlockSize, sharedFlush);
     }
 
     /// Returns a copy whose preferred block size is at least `bytes`.
-    ///
-    /// @hidden
     public Capabilities preferringAtLeast(int bytes) {
         int preferred = Math.max(preferredBlockSize, bytes);
         return new Capabilities(readOnly, fua, zero, discard, alignment, alignedBuffers, preferred, sharedFlush);

@@ -6,8 +6,6 @@ import java.util.Deque;
 import java.util.concurrent.ConcurrentLinkedDeque;
 
 /// A stack of resources that are closed in reverse order, each once.
-///
-/// @hidden
 public final class Closer implements AutoCloseable {
     private final Deque<AutoCloseable> opened = new ConcurrentLinkedDeque<>();
 

@@ -7,8 +7,6 @@ import org.jspecify.annotations.Nullable;
 ///
 /// On such a thread, [BlockDevice#writeNow] may wait for the page cache. It still declines a write that needs a
 /// read or a sync first, because such writes are faster in parallel, except in a [WriteBatch].
-///
-/// @hidden
 public final class DedicatedThread {
     /// Bound on a dedicated thread, to the batch that it executes or to null.
     static final ScopedValue<@Nullable WriteBatch> BATCH = ScopedValue.newInstance();

@@ -6,8 +6,6 @@ import java.security.NoSuchAlgorithmException;
 import java.util.zip.CRC32C;
 
 /// The checksums and hashes that stored formats and protocols share.
-///
-/// @hidden
 public final class Digests {
     private Digests() {}
 

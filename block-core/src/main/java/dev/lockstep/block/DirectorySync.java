@@ -7,8 +7,6 @@ import java.nio.file.Path;
 import java.nio.file.StandardOpenOption;
 
 /// Syncs a directory, which makes the creation, renaming or deletion of a file durable.
-///
-/// @hidden
 public final class DirectorySync {
     private DirectorySync() {}
 

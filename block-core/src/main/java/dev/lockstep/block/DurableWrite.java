@@ -7,8 +7,6 @@ import org.jspecify.annotations.Nullable;
 /// That flush need not cover other writes, so a snapshot filter omits it if its redo log has the write. No device
 /// between the caller and that filter may share the flush with another request. Nor does a redundant file measure
 /// its length for it.
-///
-/// @hidden
 public final class DurableWrite {
     private static final ScopedValue<DurableWrite> CURRENT = ScopedValue.newInstance();
 

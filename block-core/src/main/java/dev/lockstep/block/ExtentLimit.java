@@ -5,8 +5,6 @@ package dev.lockstep.block;
 ///
 /// The limit is a scoped value, so it reaches the driver through any filter on the calling thread.
 /// It is only a hint: `extents` may always stop early, and a driver may ignore it.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public final class ExtentLimit {
     /// The first extent and its successor, which proves where the first one ends.

@@ -9,14 +9,10 @@ import org.jspecify.annotations.Nullable;
 ///
 /// Each call of a virtual thread gets a new platform thread, so drives share no limit. The call has neither the
 /// caller's locks nor its scoped values. The requests of an open device use its `IoPool` instead.
-///
-/// @hidden
 public final class FileCalls {
     private FileCalls() {}
 
     /// A call with a result.
-    ///
-    /// @hidden
     @FunctionalInterface
     public interface Call<T extends @Nullable Object, X extends Exception> {
         /// Makes the call.
@@ -24,8 +20,6 @@ public final class FileCalls {
     }
 
     /// A call without a result.
-    ///
-    /// @hidden
     @FunctionalInterface
     public interface Action<X extends Exception> {
         /// Makes the call.

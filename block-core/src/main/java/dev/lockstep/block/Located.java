@@ -32,8 +32,6 @@ public interface Located {
     Place locate(long offset, long length) throws BlockException;
 
     /// Fails unless the files contain all the data of the first `bytes` of the disk.
-    ///
-    /// @hidden
     default void requireComplete(long bytes) throws BlockException {
         for (long offset = 0; offset < bytes; ) {
             offset += locate(offset, bytes - offset).length();

@@ -1,8 +1,6 @@
 package dev.lockstep.block;
 
 /// The cause of a failure with which a device answers a query. Nothing has gone wrong, so a server does not log it.
-///
-/// @hidden
 public final class NegativeAnswer extends Exception {
     private static final long serialVersionUID = 1L;
 

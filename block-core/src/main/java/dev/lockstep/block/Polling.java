@@ -5,8 +5,6 @@ import java.util.concurrent.locks.LockSupport;
 import java.util.function.BooleanSupplier;
 
 /// Waits for conditions that signal nothing.
-///
-/// @hidden
 public final class Polling {
     private static final long INTERVAL_NANOS = 20_000_000;
 

@@ -4,8 +4,6 @@ package dev.lockstep.block;
 ///
 /// Such a process keeps those defaults of QEMU that libvirt and QEMU's tests depend on. The table in
 /// `docs/qemu-links.md` lists them.
-///
-/// @hidden
 public final class QemuLink {
     private QemuLink() {}
 

@@ -3,8 +3,6 @@ package dev.lockstep.block;
 import org.jspecify.annotations.Nullable;
 
 /// The cause of a failure that a limit of the operator's has decided. The storage is healthy.
-///
-/// @hidden
 public final class QuotaExceeded extends Exception {
     private static final long serialVersionUID = 1L;
 

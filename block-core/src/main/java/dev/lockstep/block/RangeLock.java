@@ -50,8 +50,6 @@ public final class RangeLock {
     }
 
     /// Locks like [#exclusive], or returns null after a time-out.
-    ///
-    /// @hidden
     public @Nullable Hold exclusiveWithin(long offset, long length, Duration timeout) {
         Hold hold = enqueue(offset, length, true);
         long end = System.nanoTime() + timeout.toNanos();

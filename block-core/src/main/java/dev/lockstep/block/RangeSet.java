@@ -8,8 +8,6 @@ import java.util.TreeMap;
 /// A set of block numbers or byte offsets, whose size in memory follows the number of its runs. Not thread-safe.
 ///
 /// Operations on two sets read them through [#next] and [#runs], so that a subclass can store its runs in another form.
-///
-/// @hidden
 public class RangeSet {
     /// The blocks from `first` to before `end`.
     public record Run(long first, long end) {}

@@ -23,8 +23,6 @@ import java.util.function.Supplier;
 /// While it lasts, each disk that is still open is also flushed once a second on another thread, so nothing that
 /// hangs keeps a working disk from being flushed. A stop that makes no progress is reported as failed, and continues
 /// in the background.
-///
-/// @hidden
 public final class Shutdown {
     /// How long a stop may make no progress. The default is three times the default I/O time-out.
     public static final Duration TIMEOUT = Duration.ofSeconds(Long.getLong("lockstep.stopTimeout", 30));

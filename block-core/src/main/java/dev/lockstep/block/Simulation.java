@@ -7,8 +7,6 @@ import org.jspecify.annotations.Nullable;
 
 /// Lets a deterministic simulation use real files. A simulated thread does its own I/O and copying, because a real
 /// thread or timer that woke it would make the simulation unrepeatable. Thread-safe.
-///
-/// @hidden
 public final class Simulation {
     /// What a simulator provides.
     public interface Hooks {

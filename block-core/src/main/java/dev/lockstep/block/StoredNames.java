@@ -12,8 +12,6 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.LoggerFactory;
 
 /// Keeps credentials out of the names that images store, because an image is copied and passed on. Thread-safe.
-///
-/// @hidden
 public final class StoredNames {
     /// A URL alone, or within a `json:` name.
     private static final Pattern URL = Pattern.compile("(?i)https?://[^\"]+");

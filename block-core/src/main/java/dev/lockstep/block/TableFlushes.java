@@ -6,8 +6,6 @@ import java.util.concurrent.atomic.AtomicInteger;
 ///
 /// The writes to a raw image reach slow storage even after the process has ended. Tables do not, and the data that they
 /// map is lost with them, so a [Shutdown] waits for these flushes.
-///
-/// @hidden
 public final class TableFlushes {
     private static final AtomicInteger RUNNING = new AtomicInteger();
 

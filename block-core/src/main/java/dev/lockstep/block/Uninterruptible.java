@@ -1,8 +1,6 @@
 package dev.lockstep.block;
 
 /// Waits that an interrupt does not end. The thread's interrupt status is preserved.
-///
-/// @hidden
 public final class Uninterruptible {
     /// A wait that can be repeated. One with a time-out computes it from a fixed deadline.
     @FunctionalInterface

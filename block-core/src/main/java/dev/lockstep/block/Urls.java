@@ -10,8 +10,6 @@ import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 
 /// Recognises and parses `http` and `https` URLs, and hides their credentials.
-///
-/// @hidden
 public final class Urls {
     /// The groups are the scheme, the login, the host, the port and the rest. [URI] rejects many valid host names.
     private static final Pattern PARTS =

@@ -9,8 +9,6 @@ import org.jspecify.annotations.Nullable;
 ///
 /// A virtual thread's timer wakes another thread, which costs more than a cached write. A wait that is longer than
 /// the interval of the [Watchdog] therefore gets a timer only after that has found it.
-///
-/// @hidden
 public final class Waiter {
     /// No time-out, in nanoseconds.
     public static final long UNLIMITED = Long.MAX_VALUE;

@@ -9,8 +9,6 @@ import org.jspecify.annotations.Nullable;
 ///
 /// One device of the disk may decline writes that need a sync first, and [#defer] them. They are then repeated, and the
 /// first repetition may wait for one sync on behalf of all. That saves a thread and several wake-ups for each write.
-///
-/// @hidden
 public final class WriteBatch {
     private final List<Extent> deferred = new ArrayList<>();
     private boolean isRepeating;

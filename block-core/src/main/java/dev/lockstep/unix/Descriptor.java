@@ -14,8 +14,6 @@ import java.util.function.LongSupplier;
 
 /// A reference-counted file descriptor. It is closed only after all calls on it have returned, so that no call
 /// reaches a file that has reused the number. Thread-safe.
-///
-/// @hidden
 public final class Descriptor implements AutoCloseable {
     public static final int O_CLOEXEC = 0x80000;
 

@@ -26,8 +26,6 @@ import org.jspecify.annotations.Nullable;
 /// - The [Watchdog] closes a carrier whose request takes long, and the queued work goes to the usual threads.
 ///
 /// The JDK has no public way to choose a scheduler, so this needs `--add-opens java.base/java.lang=ALL-UNNAMED`.
-///
-/// @hidden
 public final class JobCarrier {
     private static final @Nullable Internals JDK = Internals.find();
 

@@ -23,8 +23,6 @@ import org.jspecify.annotations.Nullable;
 /// leader.
 ///
 /// A loop has one thread while it is idle, and otherwise one more than it has jobs.
-///
-/// @hidden
 public final class LoopThreads {
     /// Stands for the descriptor of a loop that has none. Such a loop accepts no jobs.
     public static final int NO_SOURCE = -1;

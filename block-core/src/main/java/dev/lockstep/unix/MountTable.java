@@ -11,8 +11,6 @@ import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 
 /// The mounts that this process sees. Reading them touches none of their file systems.
-///
-/// @hidden
 public final class MountTable {
     private static final Pattern OCTAL_ESCAPE = Pattern.compile("\\\\([0-7]{3})");
 

@@ -9,8 +9,6 @@ import java.util.Optional;
 /// Names a process of this host in a file, so that a restarted server recognises it. Thread-safe.
 ///
 /// An identity is the process's ID, its session's ID and the host's boot ID, separated by spaces.
-///
-/// @hidden
 public final class ProcessIdentity {
     private static final String BOOT = readBootId();
 

@@ -21,8 +21,6 @@ import org.jspecify.annotations.Nullable;
 ///
 /// The kernel's `sock_diag` finds the client's socket in a hash table and does not wait, so an event loop may call it.
 /// The tables in `/proc/net` are searched only where a kernel or a sandbox lacks it.
-///
-/// @hidden
 public final class SocketOwner {
     private static final int AF_INET = 2;
     private static final int AF_INET6 = 10;

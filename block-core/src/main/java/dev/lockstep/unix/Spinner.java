@@ -4,8 +4,6 @@ import java.time.Duration;
 
 /// Decides how long a thread polls for the next request before it sleeps. Waking a thread takes longer than a cached
 /// read, so polling pays off while requests follow each other closely. Used by one thread.
-///
-/// @hidden
 public final class Spinner {
     /// A client with one request in flight takes about 25 us between requests, so twice that finds the next one.
     public static final Duration DEFAULT_SPIN = Duration.ofNanos(50_000);

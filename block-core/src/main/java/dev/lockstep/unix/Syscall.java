@@ -9,8 +9,6 @@ import java.lang.foreign.MemorySegment;
 
 /// A function of the C library that reports a failure as -1 and `errno`. A call pins the carrier of a virtual
 /// thread.
-///
-/// @hidden
 public final class Syscall {
     private static final int EINTR = 4;
     private static final int ERROR_TEXT_BYTES_MAX = 1024;

@@ -10,8 +10,6 @@ import java.nio.channels.ClosedChannelException;
 import java.nio.file.Path;
 
 /// A listening Unix socket whose clients can send descriptors.
-///
-/// @hidden
 public final class UnixListener implements Channel {
     private static final int BACKLOG = 128;
     private static final int SO_DOMAIN = 39;

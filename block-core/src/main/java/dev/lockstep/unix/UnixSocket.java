@@ -17,8 +17,6 @@ import java.util.function.IntConsumer;
 
 /// A connected stream socket that can pass descriptors (`SCM_RIGHTS`). One thread may read while another writes; both
 /// block a platform thread.
-///
-/// @hidden
 public final class UnixSocket implements Channel {
     static final int AF_UNIX = 1;
     static final int SOL_SOCKET = 1;

@@ -11,8 +11,6 @@ import java.util.concurrent.locks.LockSupport;
 ///
 /// It samples the threads, so a call needs neither a timer nor the clock. Replacing a thread that was merely slow is
 /// harmless.
-///
-/// @hidden
 public final class Watchdog {
     private static final Duration BUSY_INTERVAL = Duration.ofMillis(50);
     private static final Duration IDLE_INTERVAL = Duration.ofMillis(250);

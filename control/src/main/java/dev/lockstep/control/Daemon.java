@@ -215,8 +215,6 @@ public final class Daemon implements Closeable {
     }
 
     /// Sends a node's events to the monitor, and recovers its stored state. [#describe] does that too.
-    ///
-    /// @hidden
     public void watch(Node node) {
         replication.recover(node);
         corruptions.watch(node);
@@ -224,8 +222,6 @@ public final class Daemon implements Closeable {
     }
 
     /// Opens a node, which stays open until the daemon closes.
-    ///
-    /// @hidden
     public Node open(Options options) throws IOException {
         return nodes.open(options);
     }
@@ -239,7 +235,6 @@ public final class Daemon implements Closeable {
     ///
     /// @param given a node, or a device with an inline `drive`
     /// @param records whether to record switches. A record that has been followed is always kept up to date
-    /// @hidden
     public void addNode(StartNodes start, Options given, boolean records) throws IOException, InterruptedException {
         Options drive = given.find("drive") instanceof Options inline ? inline : null;
         String name = StartNodes.name(drive == null ? given : drive);
@@ -261,22 +256,16 @@ public final class Daemon implements Closeable {
     }
 
     /// Returns the recorder of the switches of a start command's disks.
-    ///
-    /// @hidden
     public DiskSwitches switches() {
         return nodes.switches();
     }
 
     /// Lets new nodes refer to the objects with which the caller has opened its own.
-    ///
-    /// @hidden
     public void borrowObjects(UserObjects others) {
         objects.borrow(others);
     }
 
     /// Declares that the program has an NBD server of its own, which commands cannot change.
-    ///
-    /// @hidden
     public void declareOtherServer() {
         server.markAsSecond();
     }
@@ -366,8 +355,6 @@ public final class Daemon implements Closeable {
     }
 
     /// Lifts the I/O limits, and lists the disks that the daemon's clients have written to.
-    ///
-    /// @hidden
     public Map<String, Flushable> prepareStop() {
         return ClientWrites.prepareStop(
                 graph,

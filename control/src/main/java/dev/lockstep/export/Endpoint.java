@@ -3,8 +3,6 @@ package dev.lockstep.export;
 import java.util.Set;
 
 /// The place where the clients of one export connect, whatever its protocol. Thread-safe.
-///
-/// @hidden
 public interface Endpoint {
     /// Returns whether a client uses the export.
     boolean hasClients();

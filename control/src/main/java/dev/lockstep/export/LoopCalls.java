@@ -8,8 +8,6 @@ import org.jspecify.annotations.Nullable;
 
 /// The fast-path calls of an export's loop. If one hangs, another thread takes over the loop. The call keeps its
 /// buffer, and all others are declined until it returns. Confined to the loop.
-///
-/// @hidden
 public final class LoopCalls {
     private final LoopThreads threads;
     private LateResult nextLate = new LateResult();

@@ -9,8 +9,6 @@ import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /// Reports the requests that a disk has failed, of which a client sees only an error number.
-///
-/// @hidden
 public final class RequestFailures {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.export");
 

@@ -9,8 +9,6 @@ import java.util.stream.IntStream;
 
 /// Page-aligned direct buffers of 4 KiB, 16 KiB and so on up to 1 MiB, for requests that may block.
 /// Thread-safe.
-///
-/// @hidden
 public final class TransferBuffers {
     /// The size of the largest buffer.
     public static final int BYTES_MAX = 1 << 20;

@@ -6,8 +6,6 @@ import dev.lockstep.block.graph.Node;
 import java.util.Set;
 
 /// Knows which disks can lose completed writes when the process is killed.
-///
-/// @hidden
 public final class WriteBuffering {
     /// The drivers that keep neither data nor metadata of a completed write in this process.
     private static final Set<String> UNBUFFERED = Set.of(

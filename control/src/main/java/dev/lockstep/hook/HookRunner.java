@@ -23,8 +23,6 @@ import java.util.concurrent.locks.LockSupport;
 /// interrupted, all processes of that session and their descendants receive SIGTERM and then
 /// SIGKILL, and [#run] returns only after that. Background processes of a command that exits in time
 /// keep running.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public final class HookRunner {
     /// How long the processes get to exit after each signal.

@@ -32,8 +32,6 @@ import org.slf4j.LoggerFactory;
 
 /// Keeps a base unchanged while a recorded overlay names it. The overlay's header decides, so one that has been deleted
 /// or rebased does not count. The methods may block.
-///
-/// @hidden
 public final class BaseRule {
     /// How many overlays a refusal names.
     private static final int NAMED_MAX = 5;

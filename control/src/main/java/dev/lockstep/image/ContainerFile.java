@@ -21,7 +21,6 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @param format the specified or detected format
 /// @param filename the file name as given, or empty if it is not a file
-/// @hidden
 public record ContainerFile(String format, String filename, Opened opened, Graph graph, Gate gate)
         implements AutoCloseable {
 

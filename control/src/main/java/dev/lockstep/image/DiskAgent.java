@@ -28,8 +28,6 @@ public interface DiskAgent extends Closeable {
     String STATE_CHANGED = "AGENT_STATE_CHANGED";
 
     /// Follows the name of an image in the default name of its write-intent bitmap.
-    ///
-    /// @hidden
     String BITMAP_SUFFIX = ".repagent";
 
     /// Starts to replicate a disk, until the returned device is closed.
@@ -49,8 +47,6 @@ public interface DiskAgent extends Closeable {
 
     /// Returns the default file for the write-intent bitmap of a volume. That is beside its image, or in the state
     /// directory if the image is not a regular file.
-    ///
-    /// @hidden
     static Path defaultBitmap(String volume, Path image) throws BlockException {
         if (Files.isRegularFile(image)) {
             return Path.of(image + BITMAP_SUFFIX);

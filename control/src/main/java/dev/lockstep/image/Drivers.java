@@ -24,8 +24,6 @@ public final class Drivers {
             Math.clamp(Runtime.getRuntime().availableProcessors(), 2, 4);
 
     /// The policy for names in images, which may have any form that [ImageText] parses.
-    ///
-    /// @hidden
     public static final NamePolicy NAMES = new NamePolicy(ImageText::parse, OverlayRecords.HOST, null);
 
     /// The drivers that show their child's data unchanged.

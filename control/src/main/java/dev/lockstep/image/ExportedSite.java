@@ -15,8 +15,6 @@ import java.util.Set;
 import org.jspecify.annotations.Nullable;
 
 /// Finds the site that an NBD export offers: that of the local file or block device that holds its whole image.
-///
-/// @hidden
 public final class ExportedSite {
 
     /// The filters that only Lockstep itself inserts.

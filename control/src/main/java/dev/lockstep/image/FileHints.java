@@ -8,8 +8,6 @@ import dev.lockstep.block.open.OptionReader;
 /// The options `nocow` and `extent_size_hint`, which control how the host file system lays out a new file.
 ///
 /// @param extentBytes 0 for the file system's default
-///
-/// @hidden
 @SuppressWarnings({"InvalidBlockTag", "InvalidParam"}) // InvalidParam: the comment names an option.
 public record FileHints(boolean noCow, long extentBytes) {
     static FileHints read(OptionReader options) throws BlockException {

@@ -22,8 +22,6 @@ import org.jspecify.annotations.Nullable;
 ///
 /// An old file stays open under its image lock until [#close]. That excludes servers and other replacements. For a new
 /// name, the temporary file's own image lock excludes other copies. The calls block.
-///
-/// @hidden
 public final class FileReplacement implements AutoCloseable {
     /// The option that overwrites a file without a temporary one.
     public static final String IN_PLACE = "--in-place";

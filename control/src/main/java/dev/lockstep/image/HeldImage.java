@@ -16,8 +16,6 @@ import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// Reads an image without its backing image, for inspection and checks.
-///
-/// @hidden
 public final class HeldImage implements DiskFormat.Parts, AutoCloseable {
     private static final ImageSpec BLANK_EXTENT = new ImageSpec("driver=null-co,read-zeroes=on,size=1P", null, true);
 

@@ -6,8 +6,6 @@ import dev.lockstep.block.format.FreshFile;
 import dev.lockstep.block.graph.Gate;
 
 /// The open file that receives a new image, and access to the image's other files.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public interface ImageFiles extends DiskFormat.Files {
     /// The writable file or device that holds the image's header.

@@ -70,8 +70,6 @@ public record ImageSpec(String text, @Nullable String format, boolean dotted, Us
     }
 
     /// Rejects a resolved name inside an image that must not be followed.
-    ///
-    /// @hidden
     public interface NameCheck {
         void accept(String name) throws BlockException;
     }
@@ -82,7 +80,6 @@ public record ImageSpec(String text, @Nullable String format, boolean dotted, Us
     /// @param file this image's file, against which a relative name is resolved
     /// @param known this image's metadata, or null if it is raw
     /// @param check receives the recorded name, if that is used
-    /// @hidden
     public @Nullable ImageSpec backing(String file, @Nullable FormatFacts known, NameCheck check)
             throws BlockException {
         Option given = tree().find("backing");

@@ -36,8 +36,6 @@ import org.jspecify.annotations.Nullable;
 
 /// The files, devices and exports that the creation of an image must not overwrite: those of its backing chain and of
 /// the source of its data. Image locks do not protect them if they are closed, shared or remote. Not thread-safe.
-///
-/// @hidden
 public final class NeededFiles {
     /// Read-only, and shared with a running guest.
     static final Inherited SHARED = new Inherited(true, false, false, true, false, DetectZeroes.OFF, Aio.AUTO);

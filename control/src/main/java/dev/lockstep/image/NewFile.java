@@ -39,7 +39,6 @@ import org.jspecify.annotations.Nullable;
 /// @param tree the options that open it as a raw image
 /// @param inherited the cache mode and other defaults that it is opened with
 /// @param check decides whether the present content of the image's files may be overwritten
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public record NewFile(String name, Options tree, Inherited inherited, BlankCheck check) {
     /// The kernel's limit on a chain of symbolic links.

@@ -20,8 +20,6 @@ import org.jspecify.annotations.Nullable;
 ///
 /// [#of] reads the options under the names of `img create -o`. [#write] formats files that are
 /// already open; [NewFile] creates and opens them by name.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public sealed interface NewImage permits NewLuks, NewOfFormat, NewOverlay, NewQcow2, NewQed, NewRaw {
     /// The `Formatting ...` line that qemu-img prints.

@@ -12,7 +12,6 @@ import java.io.IOException;
 /// A LUKS volume to create. Its sectors read as random data until they are written.
 ///
 /// @param bytes the virtual size
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public record NewLuks(long bytes, NewLock lock, NewRaw.Preallocation preallocation) implements NewImage {
     static final String HELP = """

@@ -89,12 +89,9 @@ public final class NewOverlayImage {
     ///
     /// @param encryption the options of `img create` that encrypt the image; empty for plain text
     /// @param objects holds the secret
-    /// @hidden
     public record Protection(NeededFiles needed, BlankCheck check, Options encryption, UserObjects objects) {}
 
     /// Creates an empty image, but fails instead of overwriting a protected file.
-    ///
-    /// @hidden
     public static void make(Options image, String format, long bytes, @Nullable Below below, Protection protection)
             throws IOException {
         DiskFormat other = Formats.find(format);

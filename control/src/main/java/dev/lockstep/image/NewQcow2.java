@@ -13,7 +13,6 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @param compat the version as it was given, or null
 /// @param lock the encryption settings, or null
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public record NewQcow2(
         CreateOptions options,

@@ -15,7 +15,6 @@ import java.util.Locale;
 ///
 /// @param bytes the requested size, which is rounded up to a multiple of 512
 /// @param announced whether `preallocation` was given
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public record NewRaw(long bytes, Preallocation preallocation, boolean announced, FileHints hints) implements NewImage {
     static final String HELP = """

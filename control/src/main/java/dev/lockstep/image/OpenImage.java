@@ -178,8 +178,6 @@ public final class OpenImage implements AutoCloseable, BitmapBridge {
     }
 
     /// Returns an edge to the top node, and makes each node close with its last user. [#close] then does nothing.
-    ///
-    /// @hidden
     public Gate leaveToEdge(boolean readOnly) {
         Gate root = graph.connect(top, readOnly);
         leaveToGraph();
@@ -221,7 +219,6 @@ public final class OpenImage implements AutoCloseable, BitmapBridge {
     /// tables refer to.
     ///
     /// @param bytes the length of the start of the disk that is checked
-    /// @hidden
     public static void requireComplete(Graph graph, Node top, long bytes) throws BlockException {
         for (Node layer = top; layer != null; ) {
             if (layer.bare() instanceof Located located && !layer.driver().equals("raw")) {
@@ -296,8 +293,6 @@ public final class OpenImage implements AutoCloseable, BitmapBridge {
     }
 
     /// Lifts the I/O limits, and lists the disks for a [dev.lockstep.block.Shutdown]. Thread-safe.
-    ///
-    /// @hidden
     public Map<String, Flushable> prepareStop() {
         return ClientWrites.prepareStop(graph, roots);
     }

@@ -36,8 +36,6 @@ import org.slf4j.LoggerFactory;
 
 /// Records, outside the images, which overlays Lockstep has created on a base. The [NamePolicy] follows a recorded
 /// overlay's name wherever it leads, and the [BaseRule] keeps the base unchanged. Thread-safe; the methods may block.
-///
-/// @hidden
 public final class OverlayRecords implements NamePolicy.Records {
     /// The drivers whose data ends with the process. Equal options do not make two of their nodes one image.
     private static final Set<String> WITHOUT_STORAGE = Set.of("memory", "null-co", "null-aio");
@@ -57,8 +55,6 @@ public final class OverlayRecords implements NamePolicy.Records {
     private OverlayRecords() {}
 
     /// What the switch records know about overlays. Their package depends on this one, and provides it as a service.
-    ///
-    /// @hidden
     public interface Switches {
         /// Whether a disk has switched to a chain in which an overlay lies directly on a base.
         boolean hasLinked(String overlay, String base);

@@ -22,8 +22,6 @@ import org.jspecify.annotations.Nullable;
 /// - the data of its backing images, which are not written;
 /// - the unwritten sectors of a LUKS volume, which decrypt to random data;
 /// - the sectors that equal the source's, so that a failed copy can be repeated without `--force`.
-///
-/// @hidden
 public final class OverwrittenData extends FilterDevice {
     private static final byte[] ZERO_SECTOR = new byte[SECTOR_BYTES];
 

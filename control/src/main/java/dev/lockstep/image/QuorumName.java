@@ -14,8 +14,6 @@ import java.util.regex.Pattern;
 import org.jspecify.annotations.Nullable;
 
 /// The short name of a quorum: `quorum:THRESHOLD/TOTAL[,OPTION...]:CHILD:...`. A child is a path or an NBD URI.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public final class QuorumName {
     private static final String PREFIX = "quorum:";

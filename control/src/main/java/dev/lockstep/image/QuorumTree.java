@@ -22,8 +22,6 @@ import java.util.stream.IntStream;
 import org.jspecify.annotations.Nullable;
 
 /// The options of a `quorum` node.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public record QuorumTree(Options options) {
     /// Returns the quorum that stores an image, or null if there is none.

@@ -19,7 +19,6 @@ import org.jspecify.annotations.Nullable;
 /// @param repairs whether outdated and outvoted data is overwritten
 /// @param prefer the child whose data is kept where no majority decides, or null
 /// @param isRaw whether the caller confirms that the children are copies of one file, whatever they contain
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public record QuorumVerification(boolean repairs, @Nullable String prefer, boolean isRaw) {
     private static final Duration PROBE_TIMEOUT = Duration.ofSeconds(3);

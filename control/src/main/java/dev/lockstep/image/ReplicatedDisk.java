@@ -10,8 +10,6 @@ import java.nio.file.Path;
 import java.util.List;
 
 /// A device of a [DiskAgent]. It sees no writes when a snapshot or a mirror puts other data below it.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public interface ReplicatedDisk {
     /// Starts to compare the whole disk with its replica. The hub stores no recovery point until that is done.

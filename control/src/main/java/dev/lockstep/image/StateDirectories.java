@@ -6,8 +6,6 @@ import java.util.Map;
 import java.util.stream.Stream;
 
 /// The directories in which this process keeps records about images.
-///
-/// @hidden
 public final class StateDirectories {
     /// The directory of the packaged services.
     static final String SYSTEM = "/var/lib/lockstep";

@@ -14,7 +14,6 @@ import dev.lockstep.block.qcow2.layout.UnknownExtension;
 /// @param version changes with the template's files, and only saves computing the checksum again; empty if unknown
 /// @param checksum `SIZE:SHA256`, or empty for a template on a web server
 /// @param name the overlay's backing file at that time. A rebase changes that name, and so ends the record
-/// @hidden
 public record TemplateExtension(String version, String checksum, String name) {
     private static final int TYPE = 0x4c53544d;
 

@@ -87,8 +87,6 @@ public final class UserObjects {
     }
 
     /// Lets nodes refer to the objects of another set. They are not listed here, and a new object may take their ID.
-    ///
-    /// @hidden
     public void borrow(UserObjects other) {
         secrets.putAll(other.secrets);
         credentials.putAll(other.credentials);
@@ -111,15 +109,11 @@ public final class UserObjects {
     }
 
     /// Calls [DiskAgent#forgetClosedDisks] for all agents, before a stop closes their other disks.
-    ///
-    /// @hidden
     public void forgetClosedDisks() {
         agents.values().forEach(DiskAgent::forgetClosedDisks);
     }
 
     /// Closes all agents, after their disks.
-    ///
-    /// @hidden
     public void closeAgents() {
         agents.values().forEach(DiskAgent::close);
     }

@@ -29,8 +29,6 @@ import tools.jackson.databind.node.ArrayNode;
 ///
 /// Each check runs on its own virtual thread. A disk has at most one check in flight, so a disk
 /// that hangs does not accumulate threads.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public final class DiskHealth {
     /// The monitor command.

@@ -93,7 +93,6 @@ public final class MetricsServer implements Closeable {
     /// Starts listening on all addresses of a host.
     ///
     /// @param isPrivate whether only this process's user and root are admitted
-    /// @hidden
     public MetricsServer(Address.Tcp address, Queries monitor, boolean isPrivate) throws IOException {
         this.isPrivate = isPrivate;
         server = new ServerState(monitor);

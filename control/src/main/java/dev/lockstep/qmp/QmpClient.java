@@ -108,7 +108,6 @@ public final class QmpClient implements AutoCloseable {
     /// Connects to the monitor of one volume. The connection needs no platform thread.
     ///
     /// @param volume selects the volume if the monitor [belongs to a host][#isHost]; null for the monitor itself
-    /// @hidden
     public static QmpClient connect(
             Address address, Duration timeout, @Nullable ClientTls tls, @Nullable String volume, Listener listener)
             throws IOException, InterruptedException {
@@ -192,29 +191,21 @@ public final class QmpClient implements AutoCloseable {
     }
 
     /// Whether the host checks the ID in a [VolumeSelector]. An earlier release selects by name only.
-    ///
-    /// @hidden
     public boolean checksVolumeIds() {
         return volumeIds;
     }
 
     /// Whether the host accepts a [SharedConnection]. Release 0.2.0-beta3 does not.
-    ///
-    /// @hidden
     public boolean offersStreams() {
         return streams;
     }
 
     /// Returns a selector in the form that the host accepts.
-    ///
-    /// @hidden
     public String select(VolumeSelector volume) {
         return volumeIds ? volume.toString() : volume.name();
     }
 
     /// Whether the address is that of a host with many volumes.
-    ///
-    /// @hidden
     public boolean isHost() {
         return host;
     }

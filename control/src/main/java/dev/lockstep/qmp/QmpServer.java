@@ -85,8 +85,6 @@ public final class QmpServer implements AutoCloseable {
     private volatile CountDownLatch held = new CountDownLatch(0);
 
     /// The monitors of the volumes of a host.
-    ///
-    /// @hidden
     @FunctionalInterface
     public interface Volumes {
         /// Returns the monitor of a volume. It does not block.
@@ -131,16 +129,12 @@ public final class QmpServer implements AutoCloseable {
     }
 
     /// Offers a [QmpTunnel] under a name.
-    ///
-    /// @hidden
     public void offerTunnel(String name, QmpTunnel.Acceptor acceptor) {
         tunnels.put(name, acceptor);
     }
 
     /// Makes this the monitor of a host. A client that passes `volume` to `qmp_capabilities` becomes a client of
     /// that volume's monitor. Call it before [#listen].
-    ///
-    /// @hidden
     public void offerVolumes(Volumes offered) {
         volumes = offered;
         VolumePolls.register(this, offered);
@@ -154,8 +148,6 @@ public final class QmpServer implements AutoCloseable {
     }
 
     /// Makes the next exchange of [VolumePolls] run the lazy polls of this monitor.
-    ///
-    /// @hidden
     public void markChanged() {
         changes.incrementAndGet();
     }
@@ -203,8 +195,6 @@ public final class QmpServer implements AutoCloseable {
     }
 
     /// Accepts clients of the given IP versions at an address.
-    ///
-    /// @hidden
     public Address listen(Address address, IpFamilies families, @Nullable ServerTls tls) throws IOException {
         return listeners.listen(address, families, tls);
     }
@@ -267,8 +257,6 @@ public final class QmpServer implements AutoCloseable {
     }
 
     /// Runs a command for a client whose connection another transport provides.
-    ///
-    /// @hidden
     public JsonNode execute(String command, ObjectNode arguments, Caller caller)
             throws IOException, InterruptedException {
         return run(new Commands.Request(command, arguments), caller);

@@ -22,8 +22,6 @@ import tools.jackson.databind.node.ObjectNode;
 ///
 /// The client sends the tunnel's name as its first command, in place of `qmp_capabilities`. After a
 /// successful reply both ends use the connection for their own protocol.
-///
-/// @hidden
 public final class QmpTunnel {
     /// Decides on a client's request, on the connection's platform thread.
     @FunctionalInterface

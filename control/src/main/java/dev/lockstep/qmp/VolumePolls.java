@@ -17,8 +17,6 @@ import tools.jackson.databind.node.ObjectNode;
 /// The client adds and removes polls, each a command for one volume, which must not block. An exchange returns only
 /// the outcomes that have changed, so an idle one has the same size for any number of volumes. A complete exchange runs
 /// the polls of its connection; a partial one runs only those that are new or whose volume has changed.
-///
-/// @hidden
 public final class VolumePolls implements CommandHandler {
     /// The command. `add` lists objects with `id`, `volume`, `execute`, `arguments` and `lazy`; `remove` lists IDs;
     /// `partial` is a Boolean. The reply lists objects with `id`, and either `return`, or `class` and `desc`.

@@ -3,8 +3,6 @@ package dev.lockstep.qmp;
 /// Selects a volume on the monitor of a host, as `NAME` or `NAME@ID`.
 ///
 /// @param id empty to select whichever volume has the name
-///
-/// @hidden
 public record VolumeSelector(String name, String id) {
     public static VolumeSelector parse(String text) {
         int at = text.indexOf('@');

@@ -4,8 +4,6 @@ import java.time.Duration;
 
 /// The delays between the attempts at something that keeps failing. Each is twice the previous one, up to a maximum.
 /// Not thread-safe.
-///
-/// @hidden
 public final class Backoff {
     private final Duration first;
     private final Duration max;

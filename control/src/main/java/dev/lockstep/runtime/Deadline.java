@@ -5,7 +5,6 @@ import java.time.Duration;
 /// The end of a time-out.
 ///
 /// @param nanos a reading of [Time#nanos]
-/// @hidden
 public record Deadline(long nanos) {
     public static Deadline after(Duration timeout) {
         return new Deadline(Time.nanos() + timeout.toNanos());

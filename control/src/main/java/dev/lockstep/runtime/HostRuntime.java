@@ -11,8 +11,6 @@ import java.util.random.RandomGenerator;
 
 /// The source of time, threads and random numbers. The default methods are those of a real host. A simulation supplies
 /// its own as a [ServiceLoader] provider. The cluster's code uses it through [Time], [Task] and [Notifier].
-///
-/// @hidden
 public interface HostRuntime {
     HostRuntime CURRENT = ServiceLoader.load(HostRuntime.class, HostRuntime.class.getClassLoader())
             .findFirst()

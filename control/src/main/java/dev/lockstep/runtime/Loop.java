@@ -12,8 +12,6 @@ import org.slf4j.LoggerFactory;
 
 /// Runs a task again and again on a virtual thread: after the delay that it returns, or when woken. A task that fails
 /// is repeated with a growing delay.
-///
-/// @hidden
 public final class Loop implements AutoCloseable {
     /// The delay of a task that runs only when woken.
     public static final Duration UNTIL_WOKEN = Duration.ofDays(1);

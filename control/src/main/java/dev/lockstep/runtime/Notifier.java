@@ -10,8 +10,6 @@ import java.util.function.BooleanSupplier;
 
 /// Lets threads wait for a condition on volatile state, by the clock of the [HostRuntime]. The thread that changes the
 /// state calls [#signal]. Thread-safe.
-///
-/// @hidden
 public final class Notifier {
     private final Queue<Thread> waiting = new ConcurrentLinkedQueue<>();
 

@@ -8,8 +8,6 @@ import org.slf4j.LoggerFactory;
 
 /// Runs one piece of work at a time as a [Task]. After work that has failed or asks for a pause, work
 /// with an equal key waits for 1 to 16 seconds. One thread calls its methods.
-///
-/// @hidden
 public final class PacedTask {
     private record Pause(Object key, long untilNanos, String error) {}
 

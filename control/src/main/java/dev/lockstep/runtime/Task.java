@@ -13,8 +13,6 @@ import org.slf4j.LoggerFactory;
 
 /// Work that runs on another thread of the [HostRuntime]. It is the one way to run calls side by side, or to limit the
 /// wait for a call that may hang. Thread-safe.
-///
-/// @hidden
 public final class Task<T> {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.cluster");
 

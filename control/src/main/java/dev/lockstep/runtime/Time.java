@@ -5,8 +5,6 @@ import java.time.Instant;
 import java.util.concurrent.CountDownLatch;
 
 /// The clocks of the [HostRuntime].
-///
-/// @hidden
 public final class Time {
     /// A time-out that never expires. It can be added to a clock's reading.
     public static final Duration UNLIMITED = Duration.ofDays(100 * 365);

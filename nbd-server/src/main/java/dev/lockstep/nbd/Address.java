@@ -76,8 +76,6 @@ public sealed interface Address {
 
         /// Returns the address that a listener reports after it has bound this one. [#ANY_HOST] becomes `0.0.0.0`,
         /// to which a local client can connect.
-        ///
-        /// @hidden
         public Tcp boundTo(int actualPort) {
             return new Tcp(host.equals(ANY_HOST) ? "0.0.0.0" : host, actualPort);
         }

@@ -45,8 +45,6 @@ public interface Exports {
     List<Export> list();
 
     /// Returns the replies to a client that lists the exports.
-    ///
-    /// @hidden
     default List<OptionReply> listing(boolean hasTls) {
         List<OptionReply> replies = new ArrayList<>();
         for (Export export : list()) {
@@ -60,16 +58,12 @@ public interface Exports {
 
     /// The exports of one connection, which are opened when it asks for them. [#resolve] and [#listing] may block,
     /// and run on a virtual thread. The server makes one call at a time.
-    ///
-    /// @hidden
     interface Session extends Exports {
         /// Releases the export that the connection has used. Its last request has completed.
         void close();
     }
 
     /// The other end of a connection. Thread-safe.
-    ///
-    /// @hidden
     interface Peer {
         /// Returns `ip-ADDRESS`, or `uid-NUMBER` on a Unix socket. Several clients may have the same origin.
         String origin();
@@ -94,15 +88,11 @@ public interface Exports {
     }
 
     /// Returns the session in which a new connection looks up exports, or null if it uses this object.
-    ///
-    /// @hidden
     default @Nullable Session openSession(Peer peer) {
         return null;
     }
 
     /// Whether an export requires TLS. It is called for each name that is refused to a client without TLS.
-    ///
-    /// @hidden
     default boolean hasTlsOnly() {
         return list().stream().anyMatch(Export::tlsOnly);
     }
@@ -116,29 +106,23 @@ public interface Exports {
     ///
     /// @param root the edge for the connection's reads and writes
     /// @param detach runs when the connection is closed and its last request is done
-    /// @hidden
     record Attachment(Gate root, Runnable detach) {}
 
     /// Called when a connection has ended its handshake and begins to use an export.
     ///
     /// @param hangUp closes the connection without blocking, from any thread
-    /// @hidden
     default Attachment attach(Export export, Runnable hangUp) {
         return new Attachment(export.root(), () -> {});
     }
 
     /// Attaches a connection whose other end is known. Exports that do not depend on it override
     /// [#attach(Export, Runnable)] instead.
-    ///
-    /// @hidden
     default Attachment attach(Export export, Runnable hangUp, Peer peer) {
         return attach(export, hangUp);
     }
 
     /// Returns the site of the image that an export serves at present, or null if it offers none. The sites of one
     /// image are equal. Called on any thread, also an event loop, so it must not block.
-    ///
-    /// @hidden
     default @Nullable ImageSite site(Export export) {
         return null;
     }
@@ -146,7 +130,6 @@ public interface Exports {
     /// The result of [#scheduling].
     ///
     /// @deprecated a server chooses its threads by [#isReplicated] and [#isReplica]
-    /// @hidden
     @Deprecated
     enum Scheduling {
         VIRTUAL_THREADS,
@@ -157,7 +140,6 @@ public interface Exports {
     /// Returns a hint that servers ignore.
     ///
     /// @deprecated override [#isReplicated] and [#isReplica]
-    /// @hidden
     @Deprecated
     default Scheduling scheduling(Export export) {
         return Scheduling.VIRTUAL_THREADS;
@@ -165,16 +147,12 @@ public interface Exports {
 
     /// Whether writes usually wait for other hosts or come from them. The server then warns if the threads of its
     /// event loops cannot execute them, and does not poll after a slow request.
-    ///
-    /// @hidden
     default boolean isReplicated() {
         return false;
     }
 
     /// Whether an export of a [replicated][#isReplicated] server is the disk of a secondary. Its writes and flushes run
     /// on a [dev.lockstep.block.DedicatedThread].
-    ///
-    /// @hidden
     default boolean isReplica(Export export) {
         return false;
     }
@@ -187,7 +165,6 @@ public interface Exports {
     /// Returns a fixed set of exports that offer the sites of their images.
     ///
     /// @param sites implements [#site]
-    /// @hidden
     static Exports withSites(Function<Export, @Nullable ImageSite> sites, Export... exports) {
         List<Export> all = List.copyOf(Arrays.asList(exports));
         return new Exports() {

@@ -21,8 +21,6 @@ import org.slf4j.event.Level;
 /// A kind that persists is logged again after [#INTERVAL], with the number of its repetitions. The number of
 /// kinds and the length of a line are bounded, so that a client can neither flood the log nor make it use memory.
 /// A kind is any value with `equals`; it should hold nothing that a client can choose. Thread-safe.
-///
-/// @hidden
 public final class FailureLog {
     /// The name of the logger for clients that a server does not admit, or may admit by mistake.
     public static final String ADMISSION = "dev.lockstep.Admission";

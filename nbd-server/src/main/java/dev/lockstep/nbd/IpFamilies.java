@@ -24,8 +24,6 @@ import org.slf4j.LoggerFactory;
 /// | `::` | one, for IPv6 and, as in QEMU, for IPv4 unless that is excluded |
 /// | [Address.Tcp#ANY_HOST] | as `::`, or as `0.0.0.0` without IPv6 |
 /// | a name | one for each of its addresses that this host has |
-///
-/// @hidden
 public enum IpFamilies {
     BOTH,
     IPV4,

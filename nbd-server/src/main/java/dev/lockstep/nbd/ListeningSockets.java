@@ -17,7 +17,6 @@ import java.util.concurrent.locks.LockSupport;
 /// The blocking sockets that listen on one [Address]. The caller accepts on each of them.
 ///
 /// @param address the bound address, with the chosen port
-/// @hidden
 public record ListeningSockets(Address address, IpFamilies families, List<ServerSocketChannel> channels)
         implements Closeable {
     /// The pause after a failure. The usual cause is a lack of descriptors, so an immediate retry would spin.

@@ -70,8 +70,6 @@ public final class RequestStatistics {
     }
 
     /// Changes the number of requests that wait for the disk.
-    ///
-    /// @hidden
     public void addPending(Operation operation, int requests) {
         Counter counter = counter(operation);
         if (operation == Operation.FLUSH && (requests < 0 || counter.pending.get() == 0)) {
@@ -81,22 +79,16 @@ public final class RequestStatistics {
     }
 
     /// Returns for how long flushes have been waiting without one of them ending; 0 if none waits.
-    ///
-    /// @hidden
     public long flushStallNanos() {
         return hasPending(Operation.FLUSH) ? System.nanoTime() - flushProgressNanos : 0;
     }
 
     /// Returns whether a request waits for the disk.
-    ///
-    /// @hidden
     public boolean hasPending(Operation operation) {
         return counter(operation).pending.get() > 0;
     }
 
     /// Returns the modifiable list of listeners for each odd number of bytes that [#done] counts. They must not block.
-    ///
-    /// @hidden
     public List<LongConsumer> oddLengthListeners() {
         return oddLengthListeners;
     }

@@ -9,8 +9,6 @@ import org.jspecify.annotations.Nullable;
 
 /// The private commands with which a client reaches the site of an exported image, in the order of their codes.
 /// docs/nbd-quorum-extension.md specifies them.
-///
-/// @hidden
 public enum SiteCommand {
     INSPECT,
     OPEN_READ,

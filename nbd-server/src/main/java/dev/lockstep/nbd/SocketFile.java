@@ -52,7 +52,6 @@ public final class SocketFile {
     /// Returns the error for an address that could not be bound.
     ///
     /// @param reason the system's error message
-    /// @hidden
     public static IOException cannotListen(Address address, String reason, Exception cause) {
         String explained =
                 address instanceof Address.Unix(Path path) ? ServiceSandbox.explain(path.toString(), reason) : reason;

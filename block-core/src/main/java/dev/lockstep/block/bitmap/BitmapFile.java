@@ -118,8 +118,6 @@ public final class BitmapFile implements BitmapKeeper {
 
     /// Records that the disk no longer shows this image's data, so that the image's next user finds the bitmaps
     /// inconsistent.
-    ///
-    /// @hidden
     public void disown() {
         isDisowned = true;
     }

@@ -165,15 +165,11 @@ public final class DirtyBitmap extends PersistentBitmap {
 
     /// The largest size in bytes from which the disk was shrunk while the bitmap was enabled, or 0. A backup may hold
     /// data up to there, so that range is marked when the disk grows again.
-    ///
-    /// @hidden
     public long shrunkFrom() {
         return shrunkFrom;
     }
 
     /// Raises [#shrunkFrom]. No other edit may run meanwhile.
-    ///
-    /// @hidden
     public void rememberShrink(long bytes) {
         shrunkFrom = Math.max(shrunkFrom, bytes);
     }

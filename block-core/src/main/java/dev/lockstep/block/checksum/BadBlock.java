@@ -5,8 +5,6 @@ import dev.lockstep.block.BlockException;
 import java.nio.ByteBuffer;
 
 /// The cause of an I/O error that concerns single blocks, and does not mean that the disk has failed.
-///
-/// @hidden
 public final class BadBlock extends Exception {
     private static final long serialVersionUID = 1L;
 

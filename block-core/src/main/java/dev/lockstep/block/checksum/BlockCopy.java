@@ -4,7 +4,6 @@ package dev.lockstep.block.checksum;
 ///
 /// @param content a number that is the same for copies with the same data, such as a digest
 /// @param isCurrent whether the replica has received every write to the block that must be kept
-/// @hidden
 public record BlockCopy(long content, Check check, Proof proof, boolean isCurrent) {
     /// A copy without usable data.
     public static final BlockCopy BAD = of(0, Check.BAD);

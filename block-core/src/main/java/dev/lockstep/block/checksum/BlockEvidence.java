@@ -23,8 +23,6 @@ import java.util.stream.LongStream;
 /// What one replica's checksums contribute to a [BlockVerdict]. Thread-safe.
 ///
 /// A block begins at its buffer's position, and the caller keeps writes to it away.
-///
-/// @hidden
 public final class BlockEvidence {
     private final BlockDevice image;
     private final ChecksumFile checksums;

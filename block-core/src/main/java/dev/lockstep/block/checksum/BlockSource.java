@@ -4,8 +4,6 @@ import java.nio.ByteBuffer;
 import java.util.Map;
 
 /// Finds other copies of damaged blocks. A copy is used only if it matches the requested checksum.
-///
-/// @hidden
 @FunctionalInterface
 public interface BlockSource {
     /// Returns the blocks that it has found, by their offsets. It may block; the filter holds no lock meanwhile.

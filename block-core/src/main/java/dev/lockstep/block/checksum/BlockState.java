@@ -1,8 +1,6 @@
 package dev.lockstep.block.checksum;
 
 /// What a check has shown about one copy of a block.
-///
-/// @hidden
 public enum BlockState {
     /// The data matches its checksum.
     GOOD,

@@ -13,7 +13,6 @@ import java.util.stream.IntStream;
 /// @param right the copy to keep; [#NONE] if there is no evidence for any
 /// @param wrong the copies that differ from it or cannot be read. Without a right copy: all if the block is lost,
 ///     otherwise none
-/// @hidden
 public record BlockVerdict(int right, List<Integer> wrong) {
     public static final int NONE = -1;
     public static final BlockVerdict UNDECIDED = new BlockVerdict(NONE, List.of());

@@ -10,8 +10,6 @@ import org.jspecify.annotations.Nullable;
 ///
 /// It keeps recently used pages in a direct-mapped table, and counts the pages that the files have yet to write. Each
 /// file writes only its own pages, so a hung drive delays no other file.
-///
-/// @hidden
 public final class ChecksumCache {
     /// The cache of all replicas in this process: recent pages, of which 1 MiB covers 1 GiB, and as many unwritten
     /// ones.

@@ -31,8 +31,6 @@ import java.util.function.Supplier;
 /// A flush writes the checksums, but does not sync them. The caller marks a write-intent bitmap before each write, and
 /// calls [#sync] before it clears marks. After a crash the marked ranges are **unsettled**: a mismatch there is not
 /// damage, until [#settle] has computed their checksums again. The same holds for **unchecked** ranges until [#adopt].
-///
-/// @hidden
 public final class ChecksumDevice extends FilterDevice implements Resizable {
     /// The most of the image whose stored checksums one block status reads. A discarded range has some too.
     private static final long STATUS_BYTES_MAX = 16L << 30;

@@ -35,8 +35,6 @@ import org.jspecify.annotations.Nullable;
 ///
 /// Changes are collected in memory by page and written by [#sync], since a file write for each small change would be
 /// slow. Thread-safe; the caller serialises changes to the same blocks.
-///
-/// @hidden
 public final class ChecksumFile {
     /// The size of a block.
     public static final int BLOCK_BYTES = 4096;

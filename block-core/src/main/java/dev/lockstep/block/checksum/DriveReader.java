@@ -20,8 +20,6 @@ import java.util.function.LongSupplier;
 ///
 /// A drive retries a bad sector for seconds, and serves little else meanwhile. Such a block therefore counts as
 /// unreadable without a request, until it is written or a pause has passed.
-///
-/// @hidden
 public final class DriveReader {
     private static final long SLOW_NANOS = TimeUnit.MILLISECONDS.toNanos(100);
 

@@ -22,8 +22,6 @@ import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /// Whether an image still has the data that a checksum file describes. Known bad blocks do not count.
-///
-/// @hidden
 public enum ImageCheck {
     /// Every block has a checksum, and matches it.
     MATCHES,

@@ -5,5 +5,4 @@ import java.util.List;
 /// The result of checking consecutive blocks.
 ///
 /// @param checksums those of the data that was read; undefined for a bad block
-/// @hidden
 public record Inspection(List<BlockState> states, List<Integer> checksums) {}

@@ -13,7 +13,6 @@ import java.util.List;
 /// @param mismatchedBlocks how many blocks this node of a pair has served since it started, although they matched
 ///     neither their unconfirmed checksums nor the peer's copy. A crash suspends the count; without a peer, it ends at
 ///     about 1,000
-/// @hidden
 public record Integrity(
         long repairedBlocks,
         long uncheckedBytes,

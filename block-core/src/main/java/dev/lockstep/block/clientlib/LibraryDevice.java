@@ -104,8 +104,6 @@ public final class LibraryDevice implements BlockDevice, Resizable, SharedAlignm
     }
 
     /// Returns the error for a disk that must not be changed while a client has it open.
-    ///
-    /// @hidden
     public static BlockException inUse(String description) {
         return new BlockException(
                 Kind.DENIED,
@@ -116,8 +114,6 @@ public final class LibraryDevice implements BlockDevice, Resizable, SharedAlignm
 
     /// Logs that a server opens a disk for writing although a client has it open. That is no error, because the
     /// client may be a reader, the source of a migration, or a process that has just crashed.
-    ///
-    /// @hidden
     public static void warnOfSharing(String description) {
         LoggerFactory.getLogger(LibraryDevice.class)
                 .warn(
@@ -400,8 +396,6 @@ public final class LibraryDevice implements BlockDevice, Resizable, SharedAlignm
     }
 
     /// Returns [LibraryDisk#identity] without I/O.
-    ///
-    /// @hidden
     public @Nullable String identity() {
         return identity;
     }

@@ -75,8 +75,6 @@ public interface LibraryDisk {
     String id() throws BlockException;
 
     /// Returns a text that is the same for all names of this disk and differs for its copies, or null if there is none.
-    ///
-    /// @hidden
     default @Nullable String identity() throws BlockException {
         return null;
     }

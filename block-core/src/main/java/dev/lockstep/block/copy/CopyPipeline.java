@@ -21,8 +21,6 @@ import java.util.function.Predicate;
 /// One thread at a time uses it.
 ///
 /// A step during which a client has sent a request is followed by a pause of the same length.
-///
-/// @hidden
 public final class CopyPipeline {
     private static final int CHUNK_BYTES = 1 << 20;
     private static final int CHUNKS_IN_FLIGHT = 4;

@@ -11,8 +11,6 @@ import java.util.List;
 ///
 /// A result may come from an earlier query, so the caller must deal with concurrent writes. Not
 /// thread-safe.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public final class ExtentCursor {
     private static final long QUERY_BYTES_MIN = 1 << 30;

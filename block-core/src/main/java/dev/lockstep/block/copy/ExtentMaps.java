@@ -9,8 +9,6 @@ import java.util.function.LongFunction;
 import org.jspecify.annotations.Nullable;
 
 /// Combines the extents of several copies of a disk.
-///
-/// @hidden
 public final class ExtentMaps {
     private ExtentMaps() {}
 

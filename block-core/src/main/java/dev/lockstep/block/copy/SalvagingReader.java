@@ -15,8 +15,6 @@ import java.util.concurrent.ConcurrentSkipListMap;
 import java.util.function.Predicate;
 
 /// Reads the source of a backup, with zeroes in place of a few lost blocks. Reads begin on a block. Thread-safe.
-///
-/// @hidden
 public final class SalvagingReader extends FilterDevice {
     private static final int BLOCK_BYTES = 4096;
 

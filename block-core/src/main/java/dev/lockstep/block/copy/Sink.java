@@ -106,8 +106,6 @@ public interface Sink {
 
         /// Zeroes a range except where no layer has allocated it, which avoids terabytes of zero clusters. The
         /// target's backing images must not change afterwards.
-        ///
-        /// @hidden
         public static void zeroAllocated(Gate target, long offset, long length) throws BlockException {
             if (!target.placesOnWrite()) {
                 target.zero(offset, length, WriteFlag.UNMAP);

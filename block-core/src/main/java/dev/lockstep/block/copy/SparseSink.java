@@ -10,7 +10,6 @@ import java.util.List;
 /// Writes data, and turns runs of zero blocks in it into zero requests. Blocks are aligned to the target's start.
 ///
 /// @param blockBytes the block size, or 0 to write everything as data
-/// @hidden
 public record SparseSink(Sink sink, int blockBytes) {
     /// A run of blocks that are all zero or all data.
     private record Run(long offset, ByteBuffer bytes, boolean zero) {}

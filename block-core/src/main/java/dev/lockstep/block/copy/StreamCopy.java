@@ -23,8 +23,6 @@ public final class StreamCopy {
     }
 
     /// Prepares a copy that calls [CopyControl#await] before each chunk, and no other method of the control.
-    ///
-    /// @hidden
     public StreamCopy(CopyOptions options, CopyControl control) {
         this.options = options;
         this.control = control;

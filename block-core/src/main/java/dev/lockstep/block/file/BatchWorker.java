@@ -11,8 +11,6 @@ import java.util.function.Consumer;
 
 /// Passes queued items in batches to a handler on a [DedicatedThread]. A batch holds the items that arrived during
 /// the previous one, so a burst costs one wake-up. An idle worker has no thread. Thread-safe.
-///
-/// @hidden
 public final class BatchWorker<T> {
     /// Limits the platform threads of all workers. Further workers use virtual threads, so hung ones delay no other.
     private static final Semaphore PLATFORM_THREADS = new Semaphore(64);

@@ -11,8 +11,6 @@ import java.util.function.BooleanSupplier;
 
 /// Queries a file system for callers that can do without the answer. A query that hangs holds one thread, and delays
 /// its callers once. Thread-safe.
-///
-/// @hidden
 public final class BriefCalls {
     private static final Map<Object, Call> RUNNING = new ConcurrentHashMap<>();
 

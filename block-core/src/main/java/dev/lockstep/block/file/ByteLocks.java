@@ -7,8 +7,6 @@ import java.util.concurrent.atomic.AtomicInteger;
 
 /// Advisory locks on single bytes of a file. Unlike those of a `FileChannel`, they belong to this object and not to
 /// the process, so they also work between threads. Used by one thread at a time.
-///
-/// @hidden
 public final class ByteLocks implements Closeable {
     private final Path file;
     private final boolean exclusive;

@@ -8,8 +8,6 @@ import org.jspecify.annotations.Nullable;
 ///
 /// Linux then rejects a device that is mounted, has a mounted partition, or belongs to LVM, RAID or swap. It also
 /// rejects those uses while the device is open. The flag has no effect on other files.
-///
-/// @hidden
 public final class ExclusiveDevices {
     private static final ScopedValue<Boolean> CLAIMS_ON_OPEN = ScopedValue.newInstance();
 

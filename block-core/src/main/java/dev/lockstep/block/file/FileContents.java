@@ -10,8 +10,6 @@ import java.nio.file.Path;
 ///
 /// It takes the place of a mapping. A thread that hangs in a page fault reaches no safepoint, so the next garbage
 /// collection would stop the whole process.
-///
-/// @hidden
 public interface FileContents extends Closeable {
     /// Opens a file, which stays readable if it is deleted. Calls block the calling thread, and ignore interrupts.
     ///

@@ -106,8 +106,6 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
     }
 
     /// Creates a sparse file of `length` bytes that never has a name (`O_TMPFILE`), and is never synced.
-    ///
-    /// @hidden
     public static FileDevice unnamed(Path directory, long length) throws BlockException {
         return new FileDevice(
                 "temporary file in " + directory,
@@ -142,8 +140,6 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
     }
 
     /// Returns a block device's logical sector size in bytes, or 0 for any other file.
-    ///
-    /// @hidden
     public int sectorBytes() {
         return file.device() && !closed.get() ? (int) Math.max(0, Posix.ioctlNumber(file.fd(), Posix.BLKSSZGET)) : 0;
     }

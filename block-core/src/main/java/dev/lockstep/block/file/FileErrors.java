@@ -17,23 +17,17 @@ public final class FileErrors {
     }
 
     /// Returns an error for which [#isLockConflict] holds.
-    ///
-    /// @hidden
     public static BlockException lockConflict(String message) {
         return new BlockException(BlockException.Kind.DENIED, message, new LockConflict());
     }
 
     /// Whether an image could not be opened because another program has locked it.
-    ///
-    /// @hidden
     public static boolean isLockConflict(Throwable error) {
         Throwable cause = error.getCause();
         return cause != null && (cause instanceof LockConflict || isLockConflict(cause));
     }
 
     /// Whether an error or one of its causes reports a full file system or an exceeded quota.
-    ///
-    /// @hidden
     public static boolean isLackOfSpace(Throwable error) {
         Throwable cause = error.getCause();
         // The JDK has no type for these errors.

@@ -13,7 +13,6 @@ import java.util.concurrent.TimeUnit;
 ///
 /// @param identity see [ImageIdentity#of]; empty if only its name identifies the image
 /// @param modified the modification time; empty for a device, and wherever a later write is expected
-/// @hidden
 public record FileVersion(String identity, String modified) {
     public static final FileVersion UNKNOWN = new FileVersion("", "");
 

@@ -43,8 +43,6 @@ public final class Flusher {
     }
 
     /// Whether an error comes from a sync that has failed permanently, so that no retry can succeed.
-    ///
-    /// @hidden
     public static boolean isPermanent(Throwable error) {
         Throwable cause = error.getCause();
         return cause != null && (cause instanceof PermanentFailure || isPermanent(cause));

@@ -17,8 +17,6 @@ import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
 /// Operations on all files below an edge of the graph, except those of backing images.
-///
-/// @hidden
 public final class ImageFiles {
     private static final Duration LOOKUP_TIMEOUT = Duration.ofSeconds(2);
 

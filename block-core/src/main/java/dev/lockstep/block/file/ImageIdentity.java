@@ -9,8 +9,6 @@ import java.util.Optional;
 import java.util.regex.Pattern;
 
 /// Identifies a file by its inode number and its time of birth, and a block device as [DeviceIdentity] does.
-///
-/// @hidden
 public final class ImageIdentity {
     private static final Pattern DEVICE_NUMBER = Pattern.compile("\\(dev=\\p{XDigit}+,");
 

@@ -8,8 +8,6 @@ import org.jspecify.annotations.Nullable;
 /// The place of a child's image, on this host or on an NBD server: it identifies the image, and holds the quorum's
 /// state file beside it. Every call may hang. The site of an export belongs to one connection, and fails after a
 /// reconnect. Its `toString()` names the state file.
-///
-/// @hidden
 public interface ImageSite {
     /// What is at a site.
     ///

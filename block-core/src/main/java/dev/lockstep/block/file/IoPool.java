@@ -58,16 +58,12 @@ public final class IoPool {
     }
 
     /// Starts a task on a platform thread. The caller bounds the number of its tasks.
-    ///
-    /// @hidden
     public static void start(Runnable task) {
         THREADS.execute(task);
     }
 
     /// Starts a task on a platform thread if it gets a permit and the system has a thread, and otherwise on a virtual
     /// thread.
-    ///
-    /// @hidden
     public static void start(Semaphore permits, Runnable task) {
         start(THREADS, permits, task);
     }

@@ -12,8 +12,6 @@ import org.slf4j.LoggerFactory;
 /// After a failed write-back Linux keeps the pages in its cache as clean ones, also when the file is closed.
 /// Nothing shows a later process that this has happened. A program that compares or copies replicas therefore
 /// evicts the pages of its files before it reads them.
-///
-/// @hidden
 public final class PageCache {
     private static final Logger LOG = LoggerFactory.getLogger(PageCache.class);
     private static final ScopedValue<Boolean> EVICTS_ON_OPEN = ScopedValue.newInstance();

@@ -3,8 +3,6 @@ package dev.lockstep.block.file;
 import java.io.File;
 
 /// The remedies for the errors that the sandbox of a systemd unit causes.
-///
-/// @hidden
 public final class ServiceSandbox {
     private ServiceSandbox() {}
 

@@ -24,8 +24,6 @@ import org.jspecify.annotations.Nullable;
 ///
 /// The image is a file or a block device. If it is null or missing, the new file's directory takes its place. A
 /// directory passes on only its owner and its group, and the file gets mode 0600.
-///
-/// @hidden
 public final class SideFiles {
     private static final FileAttribute<?> PRIVATE_FILE = permissions("rw-------");
     private static final FileAttribute<?> PRIVATE_DIRECTORY = permissions("rwx------");

@@ -23,8 +23,6 @@ import org.jspecify.annotations.Nullable;
 ///
 /// Once the file has been found too short, all changes, all flushes and the reads of the missing part fail with
 /// `CORRUPT`. If a write may have extended it, all reads fail. Files are guarded only on request.
-///
-/// @hidden
 public final class TruncationGuard {
     static final long UNKNOWN_END = -1;
 

@@ -13,8 +13,6 @@ import org.jspecify.annotations.Nullable;
 ///
 /// Each write, zero and discard passes [#admit] and then [#finish], on the thread of its request. An admitted range
 /// may have changed, whether the child has completed, declined or failed the request.
-///
-/// @hidden
 public abstract class TrackingFilter extends FilterDevice {
     /// A lock in which each change holds its range, from before [#admit] until after [#finish].
     public record Locking(RangeLock ranges, boolean isExclusive) {

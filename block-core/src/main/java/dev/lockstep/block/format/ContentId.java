@@ -8,8 +8,6 @@ import java.util.concurrent.Semaphore;
 ///
 /// A commit does not change what the child shows, and the child has the only complete copy until the commit ends. A
 /// commit therefore postpones the change, so that the chain still opens after a failure or a crash. Thread-safe.
-///
-/// @hidden
 public final class ContentId {
     private final Update change;
     private final Update adoptParent;

@@ -45,8 +45,6 @@ public final class FreshFile {
 
     /// Returns whether the file is a device or an export, which cannot be emptied by truncation. No request may be
     /// in flight.
-    ///
-    /// @hidden
     public static boolean hasFixedSize(Gate file) throws BlockException {
         return file.growsWithStaleData() || !resized(file, file.size());
     }

@@ -82,8 +82,6 @@ public final class HostFile {
     }
 
     /// Returns the log of the image's table changes, which does nothing until it is opened.
-    ///
-    /// @hidden
     public MappingLog log() {
         return log;
     }
@@ -152,8 +150,6 @@ public final class HostFile {
     /// Makes the storage allocate a range, so that a later write to it needs no free space. The range is
     /// rewritten with its own contents, which fills holes and unshares cloned extents. No other write to it may be
     /// in flight.
-    ///
-    /// @hidden
     public void reserve(long offset, long length) throws BlockException {
         ByteBuffer bytes = ByteBuffer.allocate((int) Math.min(length, RESERVE_STEP_BYTES));
         for (long at = offset; at < offset + length; at += bytes.capacity()) {
@@ -164,8 +160,6 @@ public final class HostFile {
     }
 
     /// Writes the buffer, and leaves its range allocated even on storage with `detect-zeroes=unmap`.
-    ///
-    /// @hidden
     public void writeAllocated(long offset, ByteBuffer source) throws BlockException {
         int length = source.remaining();
         boolean zero = length > 0 && Zeroes.fill(source);
@@ -176,16 +170,12 @@ public final class HostFile {
     }
 
     /// Returns whether a part of a range, which is not empty, may be a hole.
-    ///
-    /// @hidden
     public boolean hasHole(long offset, long length) throws BlockException {
         Extent first = ExtentLimit.run(true, () -> extents(offset, length)).getFirst();
         return first.kind() == Extent.Kind.HOLE || first.length() < length;
     }
 
     /// Makes the storage allocate a range that nothing references. Its contents are undefined afterwards.
-    ///
-    /// @hidden
     public void reserveUnused(long offset, long length) throws BlockException {
         byte[] ones = new byte[(int) Math.min(length, RESERVE_STEP_BYTES)];
         Arrays.fill(ones, (byte) 0xff);
@@ -330,8 +320,6 @@ public final class HostFile {
     }
 
     /// Fails with `CORRUPT` unless the file contains a range that the metadata refers to.
-    ///
-    /// @hidden
     public void requireStored(long offset, long length) throws BlockException {
         long size = file.size();
         if (length > 0 && offset > size - length) {

@@ -19,8 +19,6 @@ public interface Layer {
     void makeEmpty() throws BlockException;
 
     /// Whether [#makeEmpty] would neither write nor sync, because the file maps nothing yet.
-    ///
-    /// @hidden
     default boolean emptiesInMemory() {
         return false;
     }

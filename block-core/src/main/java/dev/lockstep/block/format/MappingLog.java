@@ -32,8 +32,6 @@ import org.slf4j.LoggerFactory;
 /// 3. Before the request completes, it commits the tables if the log [#isBehind]. So does a write in place, which may
 ///    depend on another request's change. That covers a full log, and storage that cannot have one.
 /// 4. A commit takes a [#position] together with the changes, and reports it before it frees any cluster.
-///
-/// @hidden
 public final class MappingLog {
     private static final Logger LOG = LoggerFactory.getLogger(MappingLog.class);
 

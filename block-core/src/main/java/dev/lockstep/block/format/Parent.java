@@ -12,7 +12,6 @@ import org.jspecify.annotations.Nullable;
 /// @param name its path, relative to the child's directory; empty if the child does not record it
 /// @param idName the format's term for the ID, for error messages
 /// @param ids the IDs that the parent may have; empty if the child records none
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public record Parent(String name, String idName, List<String> ids) {
     /// Reads the ID of an image.

@@ -46,7 +46,6 @@ public final class GlusterOpener {
     /// Reads the options.
     ///
     /// @param unshared whether opening for writing fails if a client has the file open
-    /// @hidden
     public static Opener.Opening read(NodeOptions options, boolean unshared) throws BlockException {
         GlusterPlace place = options.has("filename")
                 ? GlusterPlace.parse(options.text("filename"))

@@ -13,42 +13,30 @@ public interface Abortable {
     default void stopWaiting() {}
 
     /// Returns how often acknowledged writes may have been lost although later flushes succeed.
-    ///
-    /// @hidden
     default long possibleLosses() {
         return 0;
     }
 
     /// Announces a copy to the device. Returns whether it reconnects, and then repeats its recent unflushed writes.
-    ///
-    /// @hidden
     default boolean trackCopy() {
         return false;
     }
 
     /// Makes the device fail permanently when [#possibleLosses] increases. A call with false undoes one with true,
     /// as soon as the writes so far are flushed.
-    ///
-    /// @hidden
     default void requireVerifiedWrites(boolean required) {}
 
     /// Returns how often a lost connection has been replaced. The peer may have other data after that.
-    ///
-    /// @hidden
     default long reconnections() {
         return 0;
     }
 
     /// Returns the cause of the device's permanent failure, or null while it works or may reconnect.
-    ///
-    /// @hidden
     default @Nullable BlockException failure() {
         return null;
     }
 
     /// Returns why the device has no connection at present, or null if it has one. Does not block.
-    ///
-    /// @hidden
     default @Nullable BlockException disconnection() {
         return null;
     }

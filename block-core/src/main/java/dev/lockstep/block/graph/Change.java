@@ -169,8 +169,6 @@ public final class Change extends Graph.Drain {
     }
 
     /// Redirects one edge, as [#replace(Node, Node)] does with all edges of a node.
-    ///
-    /// @hidden
     public void move(Gate edge, Node after) throws BlockException {
         Node before = Objects.requireNonNull(graph.target(edge));
         replace(
@@ -224,8 +222,6 @@ public final class Change extends Graph.Drain {
     }
 
     /// Updates the capabilities that a node's edges have cached, since they may depend on its children.
-    ///
-    /// @hidden
     public void refresh(Node node) throws BlockException {
         for (EdgeInfo use : graph.uses().of(node)) {
             put(use.gate(), node);
@@ -455,7 +451,6 @@ public final class Change extends Graph.Drain {
     /// Commits steps that may have changed which images hold a disk, once the [SwitchRecorder] has stored that.
     ///
     /// @throws BlockException if it cannot be stored; nothing is committed then
-    /// @hidden
     public void commitSwitch() throws BlockException {
         graph.recorder.record(reserved, replaced);
         commit();

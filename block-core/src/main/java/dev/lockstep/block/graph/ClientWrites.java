@@ -15,8 +15,6 @@ import java.util.stream.Stream;
 ///
 /// The node that a client has used is flushed before it closes, and decides what that means for its children. A lost
 /// child of a quorum, or the target of a cancelled job, therefore closes without a flush that could fail or hang.
-///
-/// @hidden
 public final class ClientWrites {
     private static final ScopedValue<Boolean> CLOSING = ScopedValue.newInstance();
 

@@ -10,8 +10,6 @@ import java.util.stream.Stream;
 ///
 /// A successful flush alone does not prove that. Linux reports a failed write-back only once, to any user of the
 /// target, and a server that has restarted without its cache has nothing left to flush.
-///
-/// @hidden
 public final class CopiedData {
     /// The flush interval for a target that reconnects: half of the writes that it leaves unflushed.
     private static final int FLUSH_BYTES = 128 << 20;

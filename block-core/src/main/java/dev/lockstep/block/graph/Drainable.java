@@ -10,7 +10,5 @@ public interface Drainable {
     void endDrain();
 
     /// Stops delaying requests permanently, because the server is stopping. It may be called more than once.
-    ///
-    /// @hidden
     default void beginStop() {}
 }

@@ -28,8 +28,6 @@ public record EdgeReport(
     }
 
     /// Names a job as the user of an edge, for messages.
-    ///
-    /// @hidden
     public static String jobUser(String id) {
         return "job '" + id + "'";
     }

@@ -12,8 +12,6 @@ import org.jspecify.annotations.Nullable;
 /// The rule for everything that stores a disk's data: keep the encryption, or refuse.
 ///
 /// It sees only the encryption of the open graph, and not that of a remote server or of the kernel. No method does I/O.
-///
-/// @hidden
 public final class EncryptionRule {
     /// The remedy of a command that has the option `--decrypt`.
     public static final String DECRYPT_OPTION = "Pass --decrypt to allow that";

@@ -1,8 +1,6 @@
 package dev.lockstep.block.graph;
 
 /// A device that is the client of a server's export.
-///
-/// @hidden
 public interface ExportClient {
     /// Returns the server's description of the export on a current connection; empty if it has none.
     String exportDescription();

@@ -6,7 +6,6 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @param server the peer's IP address and port, or the real path of its socket
 /// @param tlsName the server name that TLS has requested, by which a proxy can select a server; null without TLS
-/// @hidden
 public record ExportIdentity(
         String server, String export, @Nullable String tlsName) {
     /// Returns whether two connections are known to have reached one export.

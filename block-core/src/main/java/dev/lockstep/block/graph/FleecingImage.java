@@ -7,8 +7,6 @@ import java.util.stream.Stream;
 
 /// The target of a copy-before-write filter, if it is an overlay of the disk. Its users read the disk past the filter,
 /// and must not see later writes there. For any other target, the methods have no effect. Thread-safe.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public final class FleecingImage {
     private final Graph graph;

@@ -64,16 +64,12 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
     }
 
     /// Returns the node behind this edge, or null if the gate is not part of a graph.
-    ///
-    /// @hidden
     public @Nullable Node node() {
         return target.node();
     }
 
     /// Whether the gate leads to a write-only device, directly or through filters and formats. A write that succeeds
     /// there is not known to be stored, and cannot be read back.
-    ///
-    /// @hidden
     public boolean isWriteOnly() {
         return target.writeOnly();
     }
@@ -318,8 +314,6 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
 
     /// Shows at most the first `bytes` of the device from now on, and does not [#grow] beyond them. No request may
     /// be in flight there.
-    ///
-    /// @hidden
     public void limit(long bytes) {
         turnstile.lock.lock();
         try {
@@ -494,7 +488,6 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
     }
 
     /// Fails all future requests, even after the device is replaced. Null lets them pass again.
-    /// @hidden
     public void setLastingFailure(@Nullable BlockException cause) {
         turnstile.lock.lock();
         try {

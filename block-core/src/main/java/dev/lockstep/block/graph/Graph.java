@@ -49,8 +49,6 @@ public final class Graph implements DrainBridge {
     volatile SwitchRecorder recorder = (_, _) -> {};
 
     /// Sets the recorder of [Change#commitSwitch].
-    ///
-    /// @hidden
     public void setRecorder(SwitchRecorder recorder) {
         this.recorder = recorder;
     }
@@ -205,8 +203,6 @@ public final class Graph implements DrainBridge {
     }
 
     /// Makes a root an edge of a node, whose device has begun to use it. Nothing is drained.
-    ///
-    /// @hidden
     public void adopt(Node node, String role, Gate root) {
         lock.lock();
         try {
@@ -218,8 +214,6 @@ public final class Graph implements DrainBridge {
     }
 
     /// Takes an edge from a node, whose device no longer uses it, and makes it a root. Nothing is drained.
-    ///
-    /// @hidden
     public void release(Node node, Gate edge) {
         lock.lock();
         try {

@@ -90,8 +90,6 @@ public final class Node {
 
     /// Returns the names of the files that hold the data behind a gate, such as backing and data files, in a stable
     /// order. It omits the children of a quorum, which may hang.
-    ///
-    /// @hidden
     public static List<String> filesBehind(Gate gate) {
         Node node = gate.node();
         if (node == null || node.driver().equals("quorum")) {
@@ -106,29 +104,21 @@ public final class Node {
     }
 
     /// Records that the image in this node has lost unflushed writes when a process was killed, or would lose them.
-    ///
-    /// @hidden
     public void markLosingWrites() {
         losesWrites = true;
     }
 
     /// Whether [#markLosingWrites] has been called.
-    ///
-    /// @hidden
     public boolean losesWrites() {
         return losesWrites;
     }
 
     /// Records that the read-only image in this node shows writes that only the mapping log of a killed process has.
-    ///
-    /// @hidden
     public void markLoggedWrites() {
         showsLoggedWrites = true;
     }
 
     /// Whether [#markLoggedWrites] has been called.
-    ///
-    /// @hidden
     public boolean showsLoggedWrites() {
         return showsLoggedWrites;
     }
@@ -151,29 +141,21 @@ public final class Node {
     }
 
     /// Records that a job has moved the node's users to a copy.
-    ///
-    /// @hidden
     public void markSuperseded() {
         isSuperseded = true;
     }
 
     /// Whether a job has ever moved the node's users to a copy.
-    ///
-    /// @hidden
     public boolean isSuperseded() {
         return isSuperseded;
     }
 
     /// Sets whether the node is receiving a copy that must allocate no zeroes, whatever its `discard` option is.
-    ///
-    /// @hidden
     public void setFilledThinly(boolean wanted) {
         isFilledThinly = wanted;
     }
 
     /// Returns the value of [#setFilledThinly].
-    ///
-    /// @hidden
     public boolean isFilledThinly() {
         return isFilledThinly;
     }
@@ -184,16 +166,12 @@ public final class Node {
 
     /// Sets the function behind [#filtered], which survives reopening. The node's owner must forbid graph changes,
     /// because the filter does not follow an edge that is redirected.
-    ///
-    /// @hidden
     public void filterUsers(UnaryOperator<Gate> filter) {
         userFilter = filter;
     }
 
     /// Returns the gate through which a new export, parent or qemu-io command uses its edge to this node. That is the
     /// edge itself, unless [#filterUsers] has been called.
-    ///
-    /// @hidden
     public Gate filtered(Gate edge) {
         return userFilter.apply(edge);
     }
@@ -233,8 +211,6 @@ public final class Node {
     }
 
     /// Whether the node is writable and has an enabled bitmap.
-    ///
-    /// @hidden
     public boolean isRecording() {
         try {
             return !device.capabilities().readOnly()
@@ -245,8 +221,6 @@ public final class Node {
     }
 
     /// Marks the whole disk in the enabled bitmaps, because the node now shows other data. It must be drained.
-    ///
-    /// @hidden
     public void markReplaced() throws BlockException {
         DirtyBitmaps bitmaps = bitmaps();
         writes.disownFile();

@@ -45,8 +45,6 @@ public interface Resizable {
     }
 
     /// Whether only the operator can make the device larger, as with a host block device or a part of a file.
-    ///
-    /// @hidden
     default boolean hasSizeLimit() {
         return growsWithStaleData();
     }

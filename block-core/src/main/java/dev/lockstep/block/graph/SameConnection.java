@@ -4,8 +4,6 @@ import java.util.function.BooleanSupplier;
 
 /// Keeps a remote device from sending the current thread's requests on a new connection, which may lead to another
 /// disk. Such a request fails once the device has reconnected, so that the caller can check the disk first.
-///
-/// @hidden
 public final class SameConnection {
     private static final ScopedValue<BooleanSupplier> HAS_RECONNECTED = ScopedValue.newInstance();
 

@@ -5,8 +5,6 @@ import dev.lockstep.block.BlockException.Kind;
 import java.util.List;
 
 /// Operations on edges whose user has stopped waiting for its requests in flight.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public final class StalledEdges {
     private StalledEdges() {}

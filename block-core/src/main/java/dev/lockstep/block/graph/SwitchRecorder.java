@@ -5,8 +5,6 @@ import java.util.Map;
 import java.util.Set;
 
 /// Stores which images hold a graph's disks. [Change#commitSwitch] calls it while their requests are suspended.
-///
-/// @hidden
 @FunctionalInterface
 public interface SwitchRecorder {
     /// Makes a change durable, or throws so that it is rolled back.

@@ -50,8 +50,6 @@ public final class WriteMark {
     }
 
     /// Makes the next flush through an edge fail, because earlier writes of the node's users may be lost.
-    ///
-    /// @hidden
     public void failNextFlush(BlockException cause) {
         loss.set(cause);
     }

@@ -19,8 +19,6 @@ import java.util.concurrent.TimeUnit;
 import org.slf4j.LoggerFactory;
 
 /// A read-only file on a web server. As with a local file, zeroes pad it to a multiple of 512 bytes.
-///
-/// @hidden
 public final class HttpDevice implements BlockDevice, Drainable, Reopenable {
     /// The files of the nodes that this thread is reopening, by [#key].
     private static final ScopedValue<Map<String, HttpFile>> HELD = ScopedValue.newInstance();

@@ -16,8 +16,6 @@ import java.util.concurrent.ConcurrentHashMap;
 import javax.net.ssl.SSLException;
 
 /// Sends range requests for one URL, and follows redirects. Thread-safe.
-///
-/// @hidden
 public final class HttpEndpoint {
     private static final int REDIRECTS_MAX = 50;
 

@@ -9,7 +9,6 @@ import java.util.List;
 /// @param modifiedSeconds the `Last-Modified` time since 1970, or 0 if it is unknown
 /// @param head the CRC-32C of the first 8 KiB
 /// @param etag empty if it is unknown
-/// @hidden
 public record HttpFileVersion(long size, long modifiedSeconds, long head, String etag) {
     /// Returns whether the ETag or the time is known.
     public boolean hasValidator() {

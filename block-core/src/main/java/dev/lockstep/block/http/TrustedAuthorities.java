@@ -30,8 +30,6 @@ import javax.net.ssl.X509TrustManager;
 import org.jspecify.annotations.Nullable;
 
 /// The certificate authorities that an HTTPS client accepts. They are loaded by the first connection that uses TLS.
-///
-/// @hidden
 public final class TrustedAuthorities {
     private static final String SYSTEM = "/etc/ssl/certs/ca-certificates.crt";
     private static final Integer DNS_NAME = 2;

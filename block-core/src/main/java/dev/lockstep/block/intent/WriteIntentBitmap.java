@@ -24,8 +24,6 @@ import java.util.function.LongSupplier;
 ///
 /// Any thread may mark. The caller serialises [#rebase], [#moveBaseline], [#disown], [#settle] and
 /// [#clear].
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public final class WriteIntentBitmap implements Closeable {
     /// How many regions are marked at once for a sequential writer, since each mark costs a sync.

@@ -47,8 +47,6 @@ import org.slf4j.LoggerFactory;
 /// 512 bytes are the owner's note. Each following 512-byte sector holds the bits of 4032 regions, lowest first, and 8
 /// bytes with a CRC-32C of those bits and the sector's index. If a sector's checksum fails, after a torn write or
 /// damage, all its regions count as marked. Version 1 had no sector checksums and is converted on opening.
-///
-/// @hidden
 public final class WriteIntentFile implements Closeable {
     /// The size of a region.
     public static final int REGION_BYTES = 4 << 20;

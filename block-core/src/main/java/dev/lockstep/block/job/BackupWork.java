@@ -139,13 +139,10 @@ public final class BackupWork implements LiveWork {
     /// The parameters of the constructors, and the treatment of lost blocks.
     ///
     /// @param zeroLost whether a block that no replica can read is copied as zeroes, and listed in [LiveJob#lost]
-    /// @hidden
     public record Settings(
             boolean compress, boolean discardSource, long leastUnit, Duration writeTimeout, boolean zeroLost) {}
 
     /// Prepares a backup that may continue past lost blocks.
-    ///
-    /// @hidden
     public BackupWork(LiveOptions options, Node source, Node target, Settings settings) throws BlockException {
         this.options = options;
         StalledEdges.requireNone(options.graph(), target);

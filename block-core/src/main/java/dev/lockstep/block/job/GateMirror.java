@@ -26,8 +26,6 @@ import org.jspecify.annotations.Nullable;
 /// are only marked as dirty.
 ///
 /// [#cancel], [#check] and [#isSynced] may be called from any thread, and the rest from one at a time.
-///
-/// @hidden
 public final class GateMirror {
     private static final int CLUSTER_BYTES = 64 << 10;
     private static final int BLOCK_BYTES = 4096;

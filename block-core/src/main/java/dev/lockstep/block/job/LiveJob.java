@@ -176,8 +176,6 @@ public final class LiveJob {
     }
 
     /// The lost ranges of a backup's source that were copied as zeroes.
-    ///
-    /// @hidden
     public List<Extent> lost() {
         return work instanceof BackupWork backup ? backup.lost() : List.of();
     }
@@ -307,8 +305,6 @@ public final class LiveJob {
     }
 
     /// Whether the job has accepted the last command that it needs to succeed, and has not been cancelled since.
-    ///
-    /// @hidden
     public boolean isCompleting() {
         boolean asked = state.hasReceived(Verb.COMPLETE) || state.hasReceived(Verb.CANCEL);
         return !isCancelled() && (state.hasReceived(Verb.FINALIZE) || (asked && terms.autoFinalize()));
@@ -327,7 +323,6 @@ public final class LiveJob {
     /// Reports the progress of work that runs its own loop, and waits while the job is paused.
     ///
     /// @throws BlockException if the job was cancelled
-    /// @hidden
     public void advance(long doneBytes, long totalBytes) throws BlockException {
         setProgress(() -> doneBytes, () -> totalBytes);
         state.pausePoint();

@@ -29,8 +29,6 @@ public record LiveOptions(
 
     /// The allocated ranges of the whole chain. A count of its images would not cover them: the lowest image, such as
     /// a quorum or a slice, may report the depths of a chain inside it.
-    ///
-    /// @hidden
     public static final int ALLOCATED = ALL - 1;
 
     /// How long a guest waits for a job's target by default. Linux resets a SCSI disk after 30 s.

@@ -71,8 +71,6 @@ public final class MirrorWork implements LiveWork {
     private @Nullable BlockException sourceFailure;
 
     /// A long check, which the job runs first.
-    ///
-    /// @hidden
     public interface Precondition {
         void check(LiveJob job) throws BlockException;
     }
@@ -85,8 +83,6 @@ public final class MirrorWork implements LiveWork {
     }
 
     /// Creates a mirror that writes nothing to its target until a check has succeeded.
-    ///
-    /// @hidden
     public MirrorWork(
             LiveOptions options, Node source, Node target, MirrorOptions mirror, @Nullable Precondition precondition)
             throws BlockException {
@@ -138,8 +134,6 @@ public final class MirrorWork implements LiveWork {
     }
 
     /// Sets an action for the job's thread, which runs once the target is complete. Called before the job starts.
-    ///
-    /// @hidden
     public void setListener(Runnable action) {
         onSuccess = action;
     }

@@ -3,8 +3,6 @@ package dev.lockstep.block.job;
 import java.util.concurrent.TimeUnit;
 
 /// Limits the read rate of a job or a resync. Not thread-safe.
-///
-/// @hidden
 public final class RateLimit {
     private static final double NANOS = TimeUnit.SECONDS.toNanos(1);
 

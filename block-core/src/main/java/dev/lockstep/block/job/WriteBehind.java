@@ -8,8 +8,6 @@ import java.util.concurrent.atomic.AtomicLong;
 
 /// Starts writeback of a copy's target at intervals. Otherwise the kernel accumulates gigabytes of dirty pages,
 /// which delay the copy's final flush and any guest flush on the same drive.
-///
-/// @hidden
 public final class WriteBehind implements CopyControl {
     /// The interval in bytes, large enough for long requests to the drive.
     private static final int STEP_BYTES = 8 << 20;

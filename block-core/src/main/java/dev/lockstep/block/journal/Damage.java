@@ -6,7 +6,6 @@ import dev.lockstep.block.BlockException;
 ///
 /// @param file the name of the file in its directory
 /// @param problem what is damaged, for the operator
-/// @hidden
 public record Damage(String file, String problem) {
     /// Returns the error for a read of the damaged data.
     public BlockException error() {

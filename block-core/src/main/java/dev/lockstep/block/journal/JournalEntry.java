@@ -36,7 +36,6 @@ import org.jspecify.annotations.Nullable;
 /// A hub's segment repeats INDEX and BEGIN before END, as `SegmentRedundancy` describes.
 ///
 /// @param data between position and limit
-/// @hidden
 public record JournalEntry(Kind kind, long number, long other, int count, ByteBuffer data) {
     public enum Kind {
         /// The first entry of a file.

@@ -22,8 +22,6 @@ import java.util.List;
 import java.util.stream.Stream;
 
 /// A [SegmentDirectory] in the local file system.
-///
-/// @hidden
 public record LocalDirectory(Path path) implements SegmentDirectory {
     private static final FileAttribute<?> OWNER_ONLY =
             PosixFilePermissions.asFileAttribute(PosixFilePermissions.fromString("rwx------"));

@@ -14,8 +14,6 @@ import java.util.Map;
 
 /// Finds the clusters that snapshots lack because the image could not be read when they were overwritten. Such a
 /// snapshot still counts as a copy, and only the reads of those clusters fail.
-///
-/// @hidden
 public final class LostClusters {
     private LostClusters() {}
 

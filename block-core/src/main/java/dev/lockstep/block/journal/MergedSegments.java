@@ -7,8 +7,6 @@ import java.util.List;
 import org.jspecify.annotations.Nullable;
 
 /// Walks several segments, oldest first, as if they were one. If more than one has a cluster, the oldest wins.
-///
-/// @hidden
 public final class MergedSegments {
     /// Receives the pieces of a range in order, without gaps.
     @FunctionalInterface

@@ -22,8 +22,6 @@ import org.jspecify.annotations.Nullable;
 
 /// A segment that one thread is writing. Readers see a run once its data is in the file, which is before the image
 /// is overwritten.
-///
-/// @hidden
 public final class OpenSegment implements Segment, Closeable {
     /// The most data in an entry of any release.
     public static final int SAVED_BYTES_MAX = 1 << 20;

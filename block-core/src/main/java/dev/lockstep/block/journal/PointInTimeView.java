@@ -19,8 +19,6 @@ import java.util.Set;
 ///
 /// A cluster may be overwritten while it is being read from the image. Its before-image reaches the journal first,
 /// so the journal is checked again after every read of the image.
-///
-/// @hidden
 public final class PointInTimeView implements BlockDevice {
     /// A block status reply is cut short after about this many extents.
     private static final int EXTENTS_MAX = 1024;

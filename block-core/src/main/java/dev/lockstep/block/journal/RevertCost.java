@@ -10,8 +10,6 @@ import java.util.List;
 import java.util.stream.LongStream;
 
 /// Computes the space that writing a snapshot back to its image takes.
-///
-/// @hidden
 public final class RevertCost {
     private RevertCost() {}
 

@@ -5,7 +5,6 @@ package dev.lockstep.block.journal;
 /// @param key the [#key] of the first cluster
 /// @param count the number of clusters
 /// @param position the offset of the data in the segment's file, or [#ZEROES], or [#LOST]
-/// @hidden
 public record SavedRun(long key, int count, long position) {
     /// The granularity of the journal.
     public static final int CLUSTER_BYTES = 4096;

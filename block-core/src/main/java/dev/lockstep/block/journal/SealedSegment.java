@@ -24,8 +24,6 @@ import org.jspecify.annotations.Nullable;
 
 /// A complete, immutable segment. Its file is open only while a view is open, so that idle segments cost almost
 /// nothing.
-///
-/// @hidden
 public final class SealedSegment implements Segment {
     /// The size of a run in the index: key, position and count.
     static final int RUN_BYTES = 3 * Long.BYTES;

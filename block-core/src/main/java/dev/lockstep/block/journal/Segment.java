@@ -13,8 +13,6 @@ import org.jspecify.annotations.Nullable;
 
 /// One file of the journal. It holds the before-images of the clusters that were overwritten between its start and
 /// the start of the next segment. Any thread may read it.
-///
-/// @hidden
 public interface Segment {
     /// The cause of damage for a run that is [SavedRun#LOST].
     String LOST_DATA = "it lacks data that was damaged in the image and then overwritten";

@@ -7,8 +7,6 @@ import java.nio.file.NoSuchFileException;
 import java.util.List;
 
 /// The directory that holds a journal's files. Tests substitute one that simulates power failures.
-///
-/// @hidden
 public interface SegmentDirectory {
     /// Creates the directory durably if it does not exist. Its parent must exist.
     default void make() throws IOException {}

@@ -8,8 +8,6 @@ import java.util.List;
 import org.jspecify.annotations.Nullable;
 
 /// Writes one segment from several. Adjacent clusters are combined into runs.
-///
-/// @hidden
 public final class SegmentMerger {
     private final OpenSegment merged;
     private final ClusterBitmap needless;

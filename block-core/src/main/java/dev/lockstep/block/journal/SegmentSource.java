@@ -6,8 +6,6 @@ import java.util.List;
 
 /// The segments of another replica's snapshots, from which [SnapshotImport] copies. A segment's file never changes,
 /// but may be deleted at any time.
-///
-/// @hidden
 public interface SegmentSource {
     /// The most that one [#read] returns.
     int READ_BYTES_MAX = 256 << 10;

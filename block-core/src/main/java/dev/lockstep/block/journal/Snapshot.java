@@ -6,7 +6,6 @@ package dev.lockstep.block.journal;
 /// @param bytes the size of the before-images that were saved between this snapshot and the next
 /// @param durable whether it survives a restart
 /// @param damaged whether damage has been found in a segment that it needs
-/// @hidden
 public record Snapshot(String id, long size, long bytes, boolean durable, boolean damaged) {
     /// Whether this counts as a copy of the snapshot.
     public boolean isIntact() {

@@ -34,8 +34,6 @@ import org.jspecify.annotations.Nullable;
 /// Without snapshots the filter has no files. With any number it has one open file, one bit for each cluster of the
 /// image and the index of one segment. It has a thread only while it merges, and a [RedoLog] only while
 /// [DurableWrite]s use it.
-///
-/// @hidden
 public final class SnapshotDevice extends FilterDevice {
     static final Pattern ID = Pattern.compile("[A-Za-z0-9._-]{1,64}");
 

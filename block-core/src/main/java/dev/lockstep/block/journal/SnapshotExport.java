@@ -10,8 +10,6 @@ import java.util.List;
 
 /// Offers the sealed segments of a [SnapshotDevice] to other replicas. It holds no state and delays no deletion.
 /// Thread-safe.
-///
-/// @hidden
 public final class SnapshotExport implements SegmentSource {
     private final SnapshotJournal journal;
 

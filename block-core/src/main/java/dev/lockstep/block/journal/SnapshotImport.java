@@ -44,8 +44,6 @@ import org.jspecify.annotations.Nullable;
 /// Neither replica is locked meanwhile. If one of them merges or deletes, the gap is planned again, and the files that
 /// have been copied are reused. A copy has the number of its original, so a later import continues it too, also after a
 /// restart.
-///
-/// @hidden
 public final class SnapshotImport {
     /// Above any segment that a replica writes.
     private static final long SEGMENT_BYTES_MAX = 2 * SnapshotJournal.SEGMENT_BYTES;

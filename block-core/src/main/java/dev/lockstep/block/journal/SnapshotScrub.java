@@ -21,8 +21,6 @@ import java.util.zip.CRC32C;
 /// Checksums reveal damage to a segment. They do not reveal a cluster that was already wrong in the image when it was
 /// saved, so the replicas also compare the content of each range that one of them has saved. Each segment is assigned
 /// to an offset by its number, so that one pass over the image also reads every file once.
-///
-/// @hidden
 public final class SnapshotScrub {
     /// The checksum of a piece that cannot be read.
     public static final long UNREADABLE = -1;

@@ -3,8 +3,6 @@ package dev.lockstep.block.journal;
 import dev.lockstep.block.BlockException;
 
 /// Decides whether a journal may grow. Thread-safe.
-///
-/// @hidden
 @FunctionalInterface
 public interface SpaceGuard {
     /// Leaves the decision to the file system.

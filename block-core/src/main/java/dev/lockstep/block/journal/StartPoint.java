@@ -7,5 +7,4 @@ import java.time.Instant;
 /// @param sequence the sequence number of the last write before the segment
 /// @param quiesced whether the guest's file systems were frozen
 /// @param name the name given by the operator, or empty
-/// @hidden
 public record StartPoint(long sequence, Instant time, boolean quiesced, String name) {}

@@ -10,7 +10,6 @@ import org.jspecify.annotations.Nullable;
 /// @param bytes the size of the sealed file, or 0 if it was not sealed
 /// @param cause what is wrong with the file
 /// @param isDoubt whether it has no file, and stands for the changes that may have bypassed the journal
-/// @hidden
 public record UnreadableSegment(Span span, long bytes, String cause, boolean isDoubt) implements Segment {
     static UnreadableSegment doubt(Span span) {
         return new UnreadableSegment(span, 0, "its image may have been changed by another program", true);

@@ -20,7 +20,6 @@ import org.slf4j.LoggerFactory;
 /// A check reads every range that the target does not report as zeroes, up to the first data. It blocks.
 ///
 /// @param forceOption the option that forces the operation, as the error names it
-/// @hidden
 public record BlankCheck(boolean isForced, String forceOption, Observer observer) {
     /// Accepts every target.
     public static final BlankCheck FORCED = new BlankCheck(true, "");
@@ -36,8 +35,6 @@ public record BlankCheck(boolean isForced, String forceOption, Observer observer
     private static final Duration REPORT_INTERVAL = Duration.ofSeconds(30);
 
     /// Follows a check, on the thread that runs it.
-    ///
-    /// @hidden
     public interface Observer {
         /// Never cancels the check.
         Observer NONE = () -> {};

@@ -11,8 +11,6 @@ import dev.lockstep.block.graph.Node;
 ///
 /// Opening and reading recurse through the chain and use up to 3 KiB of stack per image. The
 /// default fits the JVM's default stack of 1 MiB; the launcher raises both.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public final class ChainLimit {
     private static final String PROPERTY = "lockstep.chainLimit";

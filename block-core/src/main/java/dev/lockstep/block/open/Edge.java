@@ -86,8 +86,6 @@ public final class Edge {
     }
 
     /// Returns the child; null if it is not connected.
-    ///
-    /// @hidden
     public @Nullable Node node() {
         return within == null || connected == null ? null : within.target(connected);
     }
@@ -110,16 +108,12 @@ public final class Edge {
     }
 
     /// Returns [TargetImage#skipsRemoteHoles] for the child.
-    ///
-    /// @hidden
     public boolean skipsRemoteHoles() {
         Node node = node();
         return within != null && node != null && TargetImage.of(within, node).skipsRemoteHoles();
     }
 
     /// Returns the child as the target that preserves the old data of `disk`.
-    ///
-    /// @hidden
     public FleecingImage asTargetFor(Edge disk) {
         return new FleecingImage(
                 requireNonNull(within), requireNonNull(disk.node()), requireNonNull(node()), requireNonNull(connected));

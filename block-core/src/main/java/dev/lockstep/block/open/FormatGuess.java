@@ -27,7 +27,6 @@ import org.slf4j.LoggerFactory;
 /// @param name the image's name in messages
 /// @param signature the format whose header or footer the image has
 /// @param rule the rule that has decided
-/// @hidden
 public record FormatGuess(String name, ImageFormat signature, Rule rule) {
     /// The drivers of disks that have no file name. A guest may have written any of their bytes.
     private static final Set<String> DISK_DRIVERS = Set.of("nbd", "rbd");
@@ -38,8 +37,6 @@ public record FormatGuess(String name, ImageFormat signature, Rule rule) {
     private static final ByteBuffer VHD_COOKIE = StandardCharsets.US_ASCII.encode("conectix");
 
     /// The rules, of which the first that applies decides.
-    ///
-    /// @hidden
     public enum Rule {
         /// A file `*.raw` has a signature and an odd size, so it is probably misnamed.
         MISNAMED,

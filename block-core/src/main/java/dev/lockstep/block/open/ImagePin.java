@@ -13,7 +13,6 @@ import java.util.function.BooleanSupplier;
 /// Ties the export below a quorum child's format to the image whose tables the format has cached.
 ///
 /// @param isNeeded whether new connections are checked at present; it does not block
-/// @hidden
 public record ImagePin(BooleanSupplier isNeeded, ChildIo io, Voter voter, FileVersion image) {
     /// A remote device that fails permanently if the samples or the site of a new connection do not match.
     public interface Target {

@@ -31,7 +31,6 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @param records what is known outside the images
 /// @param confinement the only directory that names may lead into, whatever is permitted or recorded; or null
-/// @hidden
 public record NamePolicy(
         ImageName.Reader names, Records records, @Nullable Path confinement) {
     /// The permission that covers every name but URLs.
@@ -67,8 +66,6 @@ public record NamePolicy(
     private static volatile List<String> allowedPaths = List.of();
 
     /// The records of the images that Lockstep has linked to other files.
-    ///
-    /// @hidden
     public interface Records {
         /// Whether an image is recorded for a target: a file's absolute path, or a whole name with a protocol.
         boolean lists(Referrer image, String target);

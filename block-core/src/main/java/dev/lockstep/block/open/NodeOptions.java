@@ -53,8 +53,6 @@ public final class NodeOptions extends OptionReader {
     }
 
     /// Returns whether the node is defined inside a child of a quorum.
-    ///
-    /// @hidden
     public boolean isInQuorum() {
         return whole("").contains("children.");
     }

@@ -21,8 +21,6 @@ public interface Opener {
         BlockDevice open() throws BlockException;
 
         /// Returns the URI of a remote device, or an empty string.
-        ///
-        /// @hidden
         default String address() {
             return "";
         }

@@ -37,8 +37,6 @@ import org.slf4j.LoggerFactory;
 ///
 /// The record has a line for each file. A qcow2 image has it in a header extension from its first opening for writing.
 /// Otherwise it is the file `IMAGE.origin`. Opening an image for reading stores nothing.
-///
-/// @hidden
 public final class OriginRecord {
     /// The type of the qcow2 header extension with the lines.
     private static final int LINES = 0x4c534f56;

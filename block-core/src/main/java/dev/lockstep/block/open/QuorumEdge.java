@@ -35,8 +35,6 @@ import org.jspecify.annotations.Nullable;
 
 /// The edge from a quorum to one child. The quorum itself opens it, so that it can start without the child, and
 /// reconnect or replace it later. Nodes that the edge has opened close with it. Thread-safe.
-///
-/// @hidden
 public final class QuorumEdge implements ChildSource {
     public static final Set<String> LOCAL_DRIVERS = Set.of("file", "host_device");
     private static final Duration CLOSE_TIMEOUT = Duration.ofSeconds(10);

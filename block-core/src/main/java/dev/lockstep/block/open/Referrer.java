@@ -17,7 +17,6 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @param places the absolute path or the address of its file; a quorum has one for each child
 /// @param token the random text by which a copy of a qcow2 overlay is recognised; empty if it has none
-/// @hidden
 public record Referrer(List<String> places, String token) {
     /// The type of the qcow2 header extension with the token.
     private static final int TOKEN = 0x4c53544b;

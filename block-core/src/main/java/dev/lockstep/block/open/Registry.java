@@ -59,8 +59,6 @@ public final class Registry {
     }
 
     /// Returns a copy with another policy for file names in images.
-    ///
-    /// @hidden
     public Registry with(NamePolicy other) {
         return new Registry(openers, other, aliases);
     }
@@ -91,8 +89,6 @@ public final class Registry {
     }
 
     /// Validates a tree's options without opening anything.
-    ///
-    /// @hidden
     public void check(Options tree, Inherited inherited) throws BlockException {
         Plan _ = plan(tree, inherited);
     }

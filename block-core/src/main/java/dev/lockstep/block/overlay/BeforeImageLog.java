@@ -31,8 +31,6 @@ import org.jspecify.annotations.Nullable;
 /// **Locks.** Saving holds its range exclusively until the blocks are in the index. A read holds its
 /// range shared from the lookup to the end of its read of the disk. A writer that finds its range in
 /// the index therefore needs no lock: no read of the disk can still be in flight there.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public final class BeforeImageLog implements BeforeImages {
     private static final int STEP_BLOCKS = CopyBuffers.BYTES / BLOCK_BYTES;

@@ -11,8 +11,6 @@ import org.jspecify.annotations.Nullable;
 ///
 /// A writer calls [#save], then [#flush] unless [#isSynced], and only then changes the disk. After
 /// the first [#drop] nothing is saved any more.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public interface BeforeImages extends BlockDevice {
     /// Saves the parts of a range that are not saved yet.

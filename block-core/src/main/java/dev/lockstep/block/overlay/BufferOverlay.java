@@ -27,8 +27,6 @@ import org.jspecify.annotations.Nullable;
 /// device. Thread-safe; the package description explains the locks.
 public final class BufferOverlay implements BlockDevice, Layer, Located {
     /// The largest cluster of a volatile overlay.
-    ///
-    /// @hidden
     public static final int CLUSTER_BYTES_MAX = 2 << 20;
 
     /// The most extents that one call returns.
@@ -353,8 +351,6 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
     }
 
     /// Makes [#close] store the map, as the other image formats store their tables. Returns this overlay.
-    ///
-    /// @hidden
     public BufferOverlay flushingAtClose() {
         flushesAtClose = !capabilities().readOnly();
         return this;

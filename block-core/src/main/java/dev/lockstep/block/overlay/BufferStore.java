@@ -32,8 +32,6 @@ public interface BufferStore {
 
     /// Returns a source for the changes to a disk. If that is encrypted, so is each store, with a random key that is
     /// only in memory. Its size is then rounded up to whole sectors.
-    ///
-    /// @hidden
     default BufferStore encryptedLike(Node disk) {
         if (!EncryptionRule.isEncrypted(disk)) {
             return this;
@@ -63,8 +61,6 @@ public interface BufferStore {
     }
 
     /// Returns a source as [#inDirectory(Path)] does, whose new directory gets the access rights of an image.
-    ///
-    /// @hidden
     static BufferStore inDirectory(Path directory, @Nullable Path image) {
         return (name, size) -> SplitFile.open(size, (_, bytes) -> {
             // Other processes may create a store of the same name in this directory.
@@ -86,8 +82,6 @@ public interface BufferStore {
     }
 
     /// Returns a source as [#inDirectory(Path)] does, whose files have no name even while they are created.
-    ///
-    /// @hidden
     static BufferStore unnamedIn(Path directory) {
         return (name, size) -> {
             try {

@@ -35,8 +35,6 @@ public final class ByteBudget {
     }
 
     /// Returns a client's own budget, whose exhaustion is not a failure of the server.
-    ///
-    /// @hidden
     public static ByteBudget quota(long limit) {
         return new ByteBudget(limit, () -> {}, true);
     }

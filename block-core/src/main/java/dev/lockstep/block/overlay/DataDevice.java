@@ -13,8 +13,6 @@ import java.nio.file.Path;
 import java.util.UUID;
 
 /// Ties an overlay's map to the block device that holds its data, whose name may later mean another device.
-///
-/// @hidden
 public final class DataDevice {
     /// Marks a map's identifier as that of a device. It is stored as `BLOCKDEV`.
     private static final long MARK = 0x5645444b434f4c42L;

@@ -171,8 +171,6 @@ public final class DurableStore implements ClusterStore {
     }
 
     /// Replays the mapping log of a killed process, and starts a new one. Called before any other use.
-    ///
-    /// @hidden
     public void openLog(@Nullable Gate backing) throws BlockException {
         log.open(new MapReplay(this, backing), readOnly());
     }
@@ -351,8 +349,6 @@ public final class DurableStore implements ClusterStore {
     }
 
     /// Sets the listener that receives, after each sync, how many clusters have been durably added since the opening.
-    ///
-    /// @hidden
     public void setSyncListener(LongConsumer listener) {
         syncListener = listener;
     }
@@ -501,8 +497,6 @@ public final class DurableStore implements ClusterStore {
     }
 
     /// Durably records another identifier, and keeps the clusters. No request may be in flight.
-    ///
-    /// @hidden
     public void rename(MapHeader.Name name) throws BlockException {
         if (!name.equals(header.name())) {
             store(header.above(header.backingFile(), header.backingFormat()).withName(name));

@@ -14,7 +14,6 @@ import java.util.Optional;
 /// @param firstSession the session in which the log was last emptied; older records are void
 /// @param session incremented each time the log is emptied or opened
 /// @param committed how many records are known to be on stable storage
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public record LogHeader(long diskBytes, MapHeader.Name name, long firstSession, long session, long committed) {
     /// `LSTPBLOG`

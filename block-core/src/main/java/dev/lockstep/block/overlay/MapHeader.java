@@ -102,8 +102,6 @@ public record MapHeader(
     }
 
     /// Returns this header with another identifier.
-    ///
-    /// @hidden
     public MapHeader withName(Name other) {
         return new MapHeader(sequence, generation, size, clusterBytes, other, backingFile, backingFormat, dataFile);
     }

@@ -7,8 +7,6 @@ import java.util.ArrayList;
 import java.util.List;
 
 /// Builds one large sparse device from files that any file system can hold; ext4 limits a file to 16 TiB.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public final class SplitFile {
     /// The size of each file but the last.

@@ -15,7 +15,6 @@ import java.util.Map;
 /// @param clusterBytes the largest cluster of an image that may get its backing image later; 1 if there is none
 /// @param skipsRemoteHoles whether `discard=ignore` keeps zero requests for holes from an NBD server, whose image may
 ///     be an overlay
-/// @hidden
 public record TargetImage(boolean hasBacking, int clusterBytes, boolean skipsRemoteHoles) {
     private static final TargetImage PLAIN = new TargetImage(false, 1, false);
 

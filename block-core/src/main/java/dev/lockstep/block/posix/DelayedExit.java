@@ -8,8 +8,6 @@ import java.util.concurrent.atomic.AtomicInteger;
 
 /// Delays the exit after SIGINT, SIGTERM or SIGHUP until a command has stopped and closed this object, for a limited
 /// time, because the command's I/O may hang. The exit status is 128 plus the signal's number. Thread-safe.
-///
-/// @hidden
 public final class DelayedExit implements AutoCloseable {
     /// How long a command takes to stop if its storage responds.
     public static final Duration STOP_TIMEOUT = Duration.ofSeconds(5);
@@ -31,8 +29,6 @@ public final class DelayedExit implements AutoCloseable {
     private final Runnable abandon;
 
     /// A part of a command that a repeated signal does not cut short.
-    ///
-    /// @hidden
     public interface ProtectedSection extends AutoCloseable {
         @Override
         void close();

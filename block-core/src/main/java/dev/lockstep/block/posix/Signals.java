@@ -53,8 +53,6 @@ public final class Signals {
     }
 
     /// Sends a signal to this process.
-    ///
-    /// @hidden
     public static void sendToProcess(int signal) {
         int _ = Libc.call("kill", Libc.call("getpid"), signal);
     }

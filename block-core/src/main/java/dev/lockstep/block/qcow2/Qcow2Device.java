@@ -132,8 +132,6 @@ public final class Qcow2Device implements BlockDevice, Resizable, CompressedTarg
     }
 
     /// Whether the device shows an internal snapshot instead of the image's current data.
-    ///
-    /// @hidden
     public boolean isSnapshot() {
         return isSnapshot;
     }
@@ -430,8 +428,6 @@ public final class Qcow2Device implements BlockDevice, Resizable, CompressedTarg
     }
 
     /// Durably stores a header extension that is not part of the format. Requests may be in flight.
-    ///
-    /// @hidden
     public void storeExtension(UnknownExtension extension) throws BlockException {
         tables.header().update(header -> header.withExtension(extension));
         tables.file().sync();

@@ -12,8 +12,6 @@ import java.util.List;
 import org.jspecify.annotations.Nullable;
 
 /// The block status of an internal snapshot of an image that may be in use. It reads only tables, and needs no key.
-///
-/// @hidden
 public final class SnapshotExtents {
     private final ExtentFinder finder;
     private final long size;

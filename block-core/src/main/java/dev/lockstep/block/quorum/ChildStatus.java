@@ -11,7 +11,6 @@ import org.jspecify.annotations.Nullable;
 /// @param outdatedBytes the bytes in which it may have missed a write
 /// @param repairedBytes the bytes since the start that were rewritten with the data of the other children
 /// @param problem the cause and the remedy; null if the child is healthy
-/// @hidden
 
 public record ChildStatus(
         QuorumChild child,

@@ -3,8 +3,6 @@ package dev.lockstep.block.quorum;
 import dev.lockstep.block.BlockException;
 
 /// Receives the progress of a verification or a replacement, on the thread that runs it.
-///
-/// @hidden
 @FunctionalInterface
 public interface Progress {
     /// Called before each step, and at the end.

@@ -11,16 +11,12 @@ import dev.lockstep.block.graph.Node;
 /// @param gate the edge to it
 public record QuorumChild(String node, Gate gate) {
     /// Returns the name of the node behind the gate, which differs from [#node] after a job has replaced that node.
-    ///
-    /// @hidden
     public String currentName(Graph graph) {
         Node current = graph.target(gate);
         return current == null ? node : current.name();
     }
 
     /// Returns the name of the child's file, or its description if it has none.
-    ///
-    /// @hidden
     public String filename(Graph graph) {
         Node current = graph.target(gate);
         return current == null || current.filename().isEmpty() ? gate.description() : Urls.redact(current.filename());

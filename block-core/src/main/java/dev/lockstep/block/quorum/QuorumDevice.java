@@ -103,8 +103,6 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
     }
 
     /// Opens the children and the state of a quorum.
-    ///
-    /// @hidden
     public static QuorumDevice open(
             String name, QuorumSettings settings, List<ChildSource> children, Consumer<QuorumEvent> listener)
             throws BlockException {
@@ -132,29 +130,21 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
     }
 
     /// Returns the source of each of the [#children].
-    ///
-    /// @hidden
     public List<ChildSource> sources() {
         return ledger.all().stream().map(it -> it.source).toList();
     }
 
     /// Returns the options.
-    ///
-    /// @hidden
     public QuorumOptions options() {
         return options;
     }
 
     /// Replaces the listener.
-    ///
-    /// @hidden
     public void setListener(Consumer<QuorumEvent> listener) {
         this.listener = listener;
     }
 
     /// Returns the status of each child. It does not block.
-    ///
-    /// @hidden
     public List<ChildStatus> status() {
         return ledger.query(() -> ledger.all().stream()
                 .map(it -> ChildDiagnosis.of(io, it, membership.admission(it)))
@@ -164,7 +154,6 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
     /// Returns whether overwriting an export to replace a child would overwrite a child that is still needed.
     ///
     /// @param isInPlace whether the export has the name of the replaced child, which is then removed first
-    /// @hidden
     public boolean hasChildAt(ExportIdentity export, String replaced, boolean isInPlace) {
         return ledger.all().stream()
                 .filter(it -> export.isSame(it.export()))
@@ -175,8 +164,6 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
     }
 
     /// Returns the files that hold the state; none if it is kept only in memory.
-    ///
-    /// @hidden
     public List<String> stateFiles() {
         return io.store.copies().stream()
                 .filter(it -> io.store.isStarted() ? it.isCurrent : it.wasFound)
@@ -185,8 +172,6 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
     }
 
     /// Returns a message for each state file that cannot be updated.
-    ///
-    /// @hidden
     public List<String> stateProblems() {
         return io.store.problems();
     }
@@ -199,8 +184,6 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
     }
 
     /// Adds a child as [#addChild] does, with a copy of the state beside it.
-    ///
-    /// @hidden
     public void add(ChildSource child) throws BlockException {
         Voter _ = membership.add(child, null);
     }
@@ -215,8 +198,6 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
     }
 
     /// Compares the ranges that only one child is known to have, so that [#removeChild] is quick.
-    ///
-    /// @hidden
     public void prepareRemoval(String child) throws BlockException {
         reader.repairAll(membership.uniqueRanges(find(child)));
     }
@@ -224,7 +205,6 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
     /// Announces that a device which is about to replace a child is a mirror of this quorum, and so lacks nothing.
     ///
     /// @param device null if the replacement has failed
-    /// @hidden
     public void expectMirror(@Nullable BlockDevice device) {
         membership.mirrored = device;
     }
@@ -244,7 +224,6 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
     /// @param preferred the child whose data a repair keeps where nothing else decides
     /// @return the number of bytes that nothing decides
     /// @throws BlockException also if a child that works again was not compared everywhere
-    /// @hidden
     public long verify(boolean repairs, @Nullable String preferred, Progress progress) throws BlockException {
         if (repairs) {
             checkWritable("repair");
@@ -282,8 +261,6 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
 
     /// Prepares and overwrites a new child with the quorum's data, and then removes an old one. A failure keeps the old
     /// one, unless that was not usable or has the same name.
-    ///
-    /// @hidden
     public void replace(String child, ChildSource next, Preparation preparation, Progress progress)
             throws BlockException {
         checkWritable("replace a child");
@@ -408,16 +385,12 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
     }
 
     /// Returns the option `io-timeout`.
-    ///
-    /// @hidden
     @Override
     public Duration childTimeout() {
         return io.settings.ioTimeout();
     }
 
     /// Fails if a child's file hangs.
-    ///
-    /// @hidden
     @Override
     public void checkReopenable() throws BlockException {
         for (Voter voter : io.ledger.all()) {
@@ -452,8 +425,6 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
     }
 
     /// Fails if a child would reject a shrink. Changes nothing.
-    ///
-    /// @hidden
     public void checkShrinkable() throws BlockException {
         sizes.checkShrinkable();
     }
@@ -464,8 +435,6 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
     }
 
     /// Fails if a child has failed to close, which [#close] only logs.
-    ///
-    /// @hidden
     public void requireChildrenClosed() throws BlockException {
         BlockException failure = closeFailure;
         if (failure != null) {

@@ -14,7 +14,6 @@ import org.jspecify.annotations.Nullable;
 /// @param keepsState whether the state is stored
 /// @param stateFile the place of the state; null for a copy beside each child that is a regular file
 /// @param preferred the child whose state counts after a split brain
-/// @hidden
 public record QuorumSettings(
         QuorumOptions options,
         boolean writes,

@@ -19,8 +19,6 @@ import java.util.zip.CRC32;
 import org.jspecify.annotations.Nullable;
 
 /// The MBR or GPT of a disk, with Linux's partition numbers. The work of reading it is bounded, whatever it contains.
-///
-/// @hidden
 public final class PartitionTable {
     /// The supported sector sizes in bytes.
     public static final List<Integer> SECTOR_SIZES = List.of(512, 1024, 2048, 4096);

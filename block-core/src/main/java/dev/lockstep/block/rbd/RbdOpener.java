@@ -44,7 +44,6 @@ public record RbdOpener(Secrets secrets) implements Opener {
     /// Reads the options.
     ///
     /// @param unshared whether opening for writing fails if another client has the image open
-    /// @hidden
     public Opening read(NodeOptions options, boolean unshared) throws BlockException {
         RbdPlace named = options.has("filename")
                 ? RbdPlace.parse(options.text("filename"))

@@ -26,8 +26,6 @@ public interface BlockMap {
     Run lookupNow(long guest, long max) throws BlockException;
 
     /// Runs lookups of the whole disk, and reads the tables in large requests for them. Called before any other use.
-    ///
-    /// @hidden
     default void scan(Pages.Preparation lookups) throws BlockException {
         lookups.run();
     }
@@ -35,7 +33,6 @@ public interface BlockMap {
     /// Applies the changes of a mapping log in memory. Called before any other use.
     ///
     /// @return false, with nothing changed, if they contradict the image
-    /// @hidden
     default boolean replay(List<MappingLog.Change> changes) throws BlockException {
         return false;
     }

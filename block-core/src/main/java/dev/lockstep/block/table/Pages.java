@@ -102,8 +102,6 @@ public final class Pages {
     }
 
     /// Runs lookups with read-ahead, and evicts the clean pages afterwards. Other threads wait.
-    ///
-    /// @hidden
     public void scan(Preparation lookups) throws BlockException {
         lock.lock();
         try {
@@ -146,8 +144,6 @@ public final class Pages {
     }
 
     /// Reserves the space of an entry, so that neither changing nor committing it needs free space.
-    ///
-    /// @hidden
     public void reserve(long place) throws BlockException {
         if (!page(place).isReserved(place)) {
             lock.lock();
@@ -201,7 +197,6 @@ public final class Pages {
     /// old value and its new one.
     ///
     /// @return false, with nothing changed, if a stored entry has none of its logged values
-    /// @hidden
     public boolean replay(List<MappingLog.Change> changes) throws BlockException {
         Set<Long> unexplained = new HashSet<>();
         for (MappingLog.Change change : changes) {

@@ -68,8 +68,6 @@ public class TableDevice implements BlockDevice, Located, Placing, CompressedTar
     }
 
     /// Replays the mapping log of a killed process, and starts a new one. Called before the disk is created.
-    ///
-    /// @hidden
     public static void openLog(HostFile file, BlockMap map, boolean readOnly) throws BlockException {
         MappingLog.Owner owner = changes -> {
             boolean applies = map.replay(changes);

@@ -55,8 +55,6 @@ public final class TableMap implements BlockMap {
     }
 
     /// Creates the map of an open image whose writes change an ID.
-    ///
-    /// @hidden
     public TableMap(HostFile file, TableLayout layout, Backing backing, ContentId id) {
         this(file, layout, backing, id::beforeWrite, id);
     }

@@ -1,8 +1,6 @@
 package dev.lockstep.block.text;
 
 /// Formats the words of a command that a message advises.
-///
-/// @hidden
 public final class ShellWords {
     private ShellWords() {}
 

@@ -1,7 +1,6 @@
 package dev.lockstep.block.text;
 
 /// Formats byte counts as qemu-img does.
-/// @hidden
 public final class Sizes {
     private static final String[] UNITS = {"B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"};
 

@@ -17,8 +17,6 @@ import java.util.List;
 /// Accepts UTF-8, UTF-16 and UTF-32, with or without a byte order mark, and LF, CRLF or CR line
 /// ends. Errors name the file and the line, and never quote the contents, which may be secret.
 /// Immutable.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public final class TextFile {
     /// The default size limit, in bytes.

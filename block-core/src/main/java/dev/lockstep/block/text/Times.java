@@ -7,8 +7,6 @@ import java.time.ZonedDateTime;
 import java.util.Optional;
 
 /// Reads times as operators write them.
-///
-/// @hidden
 public final class Times {
     private Times() {}
 

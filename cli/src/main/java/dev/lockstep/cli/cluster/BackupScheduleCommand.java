@@ -29,8 +29,6 @@ import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Option;
 
 /// `lockstep backup schedule`.
-///
-/// @hidden
 @Command(
         name = "schedule",
         description = "Let a cluster back up its volumes and guests at an interval.",

@@ -30,8 +30,6 @@ import java.util.Set;
 /// Runs a cluster in this process and in its working directory, to train the AOT cache of the replication servers.
 ///
 /// The hosts run until the process ends. The first one has the control socket `host0.control`.
-///
-/// @hidden
 public final class ClusterRehearsal {
     private static final String HOST = "--name %1$s --pool %1$s --export unix:%1$s.sock --control unix:%1$s.control"
             + " --listen %2$s --monitor %3$s --etcd %4$s --etcd-certificates " + EtcdMember.DIRECTORY

@@ -16,8 +16,6 @@ import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Option;
 
 /// `lockstep csi`.
-///
-/// @hidden
 @Command(
         name = "csi",
         description = {

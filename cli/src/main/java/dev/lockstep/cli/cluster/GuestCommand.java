@@ -17,8 +17,6 @@ import picocli.CommandLine.Option;
 import picocli.CommandLine.Parameters;
 
 /// `lockstep guest` and its subcommands, each of which runs one command of the host's monitor.
-///
-/// @hidden
 @Command(
         name = "guest",
         description = "Keep libvirt guests running on the hosts of a cluster.",

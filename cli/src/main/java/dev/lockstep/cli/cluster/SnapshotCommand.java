@@ -18,8 +18,6 @@ import picocli.CommandLine.Option;
 import picocli.CommandLine.Parameters;
 
 /// `lockstep snapshot`.
-///
-/// @hidden
 @Command(
         name = "snapshot",
         description = "Take snapshots of a cluster's volumes and guests, and revert to them.",

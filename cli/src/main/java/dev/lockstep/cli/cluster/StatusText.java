@@ -24,8 +24,6 @@ import java.util.stream.Stream;
 import tools.jackson.databind.node.ObjectNode;
 
 /// Formats the status of a cluster for a terminal.
-///
-/// @hidden
 public final class StatusText {
     private static final String NONE = "-";
     private static final int ROWS_MAX = 20;

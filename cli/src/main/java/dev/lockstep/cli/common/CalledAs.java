@@ -59,22 +59,16 @@ public record CalledAs(String name) {
     }
 
     /// Returns whether a server records the switches of its disks. Programs that run QEMU's tools do that themselves.
-    ///
-    /// @hidden
     public boolean recordsSwitches() {
         return !isQemuName();
     }
 
     /// Returns whether a server's sockets admit every user if the umask does.
-    ///
-    /// @hidden
     public boolean keepsUmask() {
         return isQemuName();
     }
 
     /// Returns whether a server may outlast the broken connection of its last client. Scripts wait for qemu-nbd's exit.
-    ///
-    /// @hidden
     public boolean awaitsReconnect() {
         return !isQemuName();
     }
@@ -85,8 +79,6 @@ public record CalledAs(String name) {
     }
 
     /// Returns whether a server in the background keeps logging without `-v`.
-    ///
-    /// @hidden
     public boolean logsInBackground() {
         return !isQemuName();
     }
@@ -98,8 +90,6 @@ public record CalledAs(String name) {
     }
 
     /// Returns whether `--help` has headings and names a guide. Programs parse that of QEMU's tools.
-    ///
-    /// @hidden
     public boolean groupsHelp() {
         return !isQemuName();
     }

@@ -9,8 +9,6 @@ import java.nio.file.Path;
 import org.jspecify.annotations.Nullable;
 
 /// The host of a cluster that a command connects to. The default is this host.
-///
-/// @hidden
 public final class ClusterOption extends MonitorClientOptions {
     /// Returns the path of this host's configuration, which may not exist.
     public static Path defaultFile() {

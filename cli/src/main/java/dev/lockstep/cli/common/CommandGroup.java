@@ -3,8 +3,6 @@ package dev.lockstep.cli.common;
 import java.util.concurrent.Callable;
 
 /// A command that only has subcommands. It runs if the command line names none of them.
-///
-/// @hidden
 public abstract class CommandGroup implements Callable<Integer> {
     @Override
     public final Integer call() {

@@ -5,8 +5,6 @@ import picocli.CommandLine.ITypeConverter;
 import picocli.CommandLine.TypeConversionException;
 
 /// Reads the value of `--class`. The words `any` and `none` become the empty class.
-///
-/// @hidden
 public final class DriveClassConverter implements ITypeConverter<String> {
     @Override
     public String convert(String text) {

@@ -178,7 +178,6 @@ public final class OptionFile {
     /// Replaces the values of some options in a file, atomically. It keeps all other lines, and the permissions.
     ///
     /// @param values by option name; an option without values is removed
-    /// @hidden
     public static void replace(Path file, Map<String, List<?>> values) throws IOException {
         Map<String, String> pending = new TreeMap<>();
         values.forEach((name, all) -> pending.put(

@@ -4,8 +4,6 @@ import dev.lockstep.backup.Retention;
 import picocli.CommandLine.Option;
 
 /// The `--keep` options, for backups and snapshots.
-///
-/// @hidden
 public final class RetentionOptions {
     @Option(names = "--keep-last", paramLabel = "N", description = "Keep the N newest.")
     private int last;

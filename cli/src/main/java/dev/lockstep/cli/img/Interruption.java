@@ -13,8 +13,6 @@ import java.util.concurrent.CopyOnWriteArrayList;
 
 /// Defers Ctrl-C and SIGTERM while it is open. A signal requests cancellation, and the process exits when this is
 /// closed, so that a partial result can be deleted. If the command's I/O hangs, this class deletes it.
-///
-/// @hidden
 public final class Interruption implements AutoCloseable {
     private volatile boolean asked;
     private volatile Runnable stop = () -> {};

@@ -27,7 +27,6 @@ import java.nio.file.Path;
 ///
 /// @param cache the cache mode, with which `unsafe` omits the flushes
 /// @param needed the files of the sources
-/// @hidden
 public record NewTarget(NewImage image, ImageSpec spec, String cache, boolean hasBacking, NeededFiles needed) {
     /// Creates the image, fills it, and makes it durable under its name.
     ///

@@ -6,8 +6,6 @@ import dev.lockstep.image.FileReplacement;
 import picocli.CommandLine.Option;
 
 /// The options that let a copy overwrite data.
-///
-/// @hidden
 public final class OverwriteArguments {
     @Option(
             names = "--force",

@@ -11,11 +11,8 @@ import java.io.IOException;
 ///
 /// @param isZero whether it is known to read as zeroes
 /// @param isPreallocated whether the space that it has must stay allocated
-/// @hidden
 public record Target(OpenImage image, Gate gate, boolean isZero, boolean isPreallocated) {
     /// Writes the data of a copy.
-    ///
-    /// @hidden
     public interface Filling {
         void fill(Target target) throws IOException, InterruptedException;
     }

@@ -16,8 +16,6 @@ import picocli.CommandLine.Option;
 
 /// The options that set who may connect to the Unix socket of a server's clients. Unlike a umask, they affect no
 /// other file.
-///
-/// @hidden
 public final class SocketAccess {
     public static final String GROUP = "--socket-group";
     public static final String MODE = "--socket-mode";

@@ -39,8 +39,6 @@ import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /// The driver's sockets, its identity service, and its registration with the kubelet.
-///
-/// @hidden
 public final class Driver implements CsiDriver {
     static final String NAME = "csi.lockstep.dev";
 

@@ -19,8 +19,6 @@ import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /// Builds a gRPC service from blocking handlers. A handler runs to its end, even if its caller gives up.
-///
-/// @hidden
 public final class Rpc {
     static final Csi.Empty EMPTY = Csi.Empty.getDefaultInstance();
 

@@ -17,8 +17,6 @@ import java.util.SortedMap;
 import org.jspecify.annotations.Nullable;
 
 /// The operator's commands for the hosts, and for the cluster as a whole.
-///
-/// @hidden
 public final class ClusterCalls {
     public record Named(@Argument("The host's name.") String name) {}
 

@@ -16,8 +16,6 @@ import java.util.List;
 import org.jspecify.annotations.Nullable;
 
 /// Runs the commands on hosts and on the whole cluster, as well as those on volumes. Thread-safe.
-///
-/// @hidden
 public final class ClusterClient extends VolumeClient {
     /// Creates a client over a connection, which it closes.
     public ClusterClient(Connection connection) {

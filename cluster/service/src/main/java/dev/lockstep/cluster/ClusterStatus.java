@@ -26,8 +26,6 @@ import org.jspecify.annotations.Nullable;
 /// @param attention what an operator should look at, one message each; empty in a healthy cluster
 /// @param problems the same, grouped by cause and worst first, and the notices
 /// @param etcd null from a host of 0.2.0-beta3
-///
-/// @hidden
 public record ClusterStatus(
         String id,
         String host,

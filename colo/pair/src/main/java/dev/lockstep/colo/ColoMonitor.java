@@ -65,22 +65,16 @@ public final class ColoMonitor implements AutoCloseable {
     }
 
     /// Adds the commands that the peer sends.
-    ///
-    /// @hidden
     public void offer(LinkProtocol.Receiver node) {
         register(LinkProtocol.commands(node));
     }
 
     /// Returns the server, for further commands and events.
-    ///
-    /// @hidden
     public QmpServer server() {
         return server;
     }
 
     /// Adds commands.
-    ///
-    /// @hidden
     public void register(List<Command<?>> commands) {
         commands.forEach(command -> command.register(server));
     }
@@ -88,14 +82,11 @@ public final class ColoMonitor implements AutoCloseable {
     /// Emits `COLO_STATE_CHANGED`.
     ///
     /// @param what `role`, `state`, `disk`, `connection` or `arbiter`
-    /// @hidden
     public void changed(String pair, String what, String from, String to, String cause) {
         server.event(CHANGED, change(pair, what, from, to, cause));
     }
 
     /// Emits `COLO_STATE_CHANGED` for the state of a member.
-    ///
-    /// @hidden
     public void memberChanged(String pair, String member, String from, String to, String cause) {
         server.event(CHANGED, change(pair, "member", from, to, cause).put("member", member));
     }
@@ -110,8 +101,6 @@ public final class ColoMonitor implements AutoCloseable {
     }
 
     /// Emits `COLO_EPOCH` for an epoch that has become durable.
-    ///
-    /// @hidden
     public void epoch(String pair, long epoch) {
         server.event(EPOCH, Json.object().put("name", pair).put("epoch", epoch));
     }

@@ -104,8 +104,6 @@ public record Disks(List<Disk> all) {
 
     /// Returns the file or block device that the fewest users may read; null if a disk is remote. A node's own files
     /// cover all disks, so they get its access rights. It blocks.
-    ///
-    /// @hidden
     public @Nullable Path mostPrivateFile() {
         List<Path> files =
                 all.stream().flatMap(disk -> Stream.ofNullable(disk.file())).toList();

@@ -30,8 +30,6 @@ public final class OptionRules {
     }
 
     /// Checks the name of a volume on a host that serves many.
-    ///
-    /// @hidden
     public static void checkVolumeName(String name) {
         if (!VOLUME_NAME.matcher(name).matches()) {
             throw new IllegalArgumentException(

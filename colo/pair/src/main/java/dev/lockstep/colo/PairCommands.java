@@ -28,7 +28,6 @@ import tools.jackson.databind.node.ObjectNode;
 /// commands are Lockstep's own.
 ///
 /// @param side supplies the node at each command, so that the monitor can listen before the node exists
-/// @hidden
 public record PairCommands(Supplier<Side> side) {
     private record SetReplication(
             @Argument("False stops replication. True only checks that it is running.")

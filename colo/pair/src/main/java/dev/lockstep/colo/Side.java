@@ -59,7 +59,6 @@ public interface Side extends AutoCloseable {
     /// @param length 0 if the fault is not in a particular range
     /// @param outcome `damaged`, `differs`, `no-majority` or `repaired`
     /// @param members those whose copies are affected
-    /// @hidden
     record SnapshotFault(String snapshot, long offset, long length, String outcome, List<String> members) {
         /// The copy fails its checksums or lacks a file. The member replaces it if another one has the snapshot.
         public static final String DAMAGED = "damaged";

@@ -29,8 +29,6 @@ import tools.jackson.databind.node.ArrayNode;
 import tools.jackson.databind.node.ObjectNode;
 
 /// The commands that edit and report the dirty bitmaps of nodes in use.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public final class BitmapActions {
     private static final Logger LOG = LoggerFactory.getLogger(BitmapActions.class);

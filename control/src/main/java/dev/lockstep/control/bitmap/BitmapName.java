@@ -10,8 +10,6 @@ import dev.lockstep.qmp.QmpException;
 import org.jspecify.annotations.Nullable;
 
 /// A reference to a dirty bitmap, possibly of another node. A plain name refers to the command's own node.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 @TextFor("name")
 public record BitmapName(

@@ -25,8 +25,6 @@ import java.util.Objects;
 /// `x-blockdev-amend`: a job that changes the passphrases of an encrypted image that is in use.
 ///
 /// @param objects holds the secrets
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public record BlockdevAmend(Names names, NodeCommands nodes, JobCommands jobs, UserObjects objects) {
     /// Arguments of `x-blockdev-amend`.

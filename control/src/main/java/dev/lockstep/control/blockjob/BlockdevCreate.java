@@ -45,8 +45,6 @@ import tools.jackson.databind.JsonNode;
 /// `blockdev-create`: a job that creates a file, or formats a node with an image.
 ///
 /// It translates QMP's option names to those of `img create`, and [NewImage] does the rest.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public final class BlockdevCreate {
     private final Names names;

@@ -54,8 +54,6 @@ import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
 /// `block-stream` and `block-commit`, which shorten backing chains that are in use.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public final class ChainCommands {
     private final Names names;

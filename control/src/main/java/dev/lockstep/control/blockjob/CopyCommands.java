@@ -38,8 +38,6 @@ import java.util.List;
 import org.jspecify.annotations.Nullable;
 
 /// The mirror and backup commands.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public final class CopyCommands {
     private final Names names;

@@ -11,8 +11,6 @@ import tools.jackson.databind.node.ObjectNode;
 ///
 /// @param summary a description for the manual
 /// @param arguments the argument record, as for a [Command]
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public record ActionKind<A extends Record>(
         Type type, String summary, Class<A> arguments, Function<A, TransactionAction> maker) {

@@ -6,8 +6,6 @@ import java.lang.annotation.RetentionPolicy;
 import java.lang.annotation.Target;
 
 /// Describes one argument of a [Command], that is, one component of its record.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 @Retention(RetentionPolicy.RUNTIME)
 @Target(ElementType.RECORD_COMPONENT)

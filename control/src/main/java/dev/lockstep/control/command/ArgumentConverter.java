@@ -20,8 +20,6 @@ import tools.jackson.databind.node.ObjectNode;
 
 /// Converts command-line options such as `size=1G writable=on addr.type=unix` to QMP arguments. The
 /// command's schema determines which strings become numbers or booleans.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public final class ArgumentConverter {
     private ArgumentConverter() {}

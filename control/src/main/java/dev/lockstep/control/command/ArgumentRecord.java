@@ -35,8 +35,6 @@ import tools.jackson.databind.node.StringNode;
 ///
 /// A component named `all` receives the whole object. A record can thus declare some members and
 /// leave the others to a driver.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public final class ArgumentRecord<A extends Record> {
     private static final String WHOLE = "all";

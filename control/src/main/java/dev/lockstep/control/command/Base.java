@@ -7,8 +7,6 @@ import java.lang.annotation.Target;
 
 /// Marks a record component whose own components are arguments of the command, like a QAPI base
 /// type. Several commands can share arguments this way.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 @Retention(RetentionPolicy.RUNTIME)
 @Target(ElementType.RECORD_COMPONENT)

@@ -20,7 +20,6 @@ import tools.jackson.databind.node.ObjectNode;
 /// @param summary what the command does, for `docs/qmp.md`
 /// @param arguments a record with one component for each argument, annotated with [Argument]
 /// @param handler runs the command
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public record Command<A extends Record>(String name, String summary, Class<A> arguments, CallerHandler<A> handler) {
     /// The argument record of a command without arguments.

@@ -3,8 +3,6 @@ package dev.lockstep.control.command;
 import java.time.Duration;
 
 /// The time limit for draining nodes.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public final class Drain {
     /// How long a command waits for requests in flight before it fails without changing anything.

@@ -6,8 +6,6 @@ import java.lang.annotation.RetentionPolicy;
 import java.lang.annotation.Target;
 
 /// Allows a string in place of an object, as the value of one of its members.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 @Retention(RetentionPolicy.RUNTIME)
 @Target(ElementType.TYPE)

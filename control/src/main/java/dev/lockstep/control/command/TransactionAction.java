@@ -9,8 +9,6 @@ import java.util.Collection;
 
 /// One action of a transaction. All actions are first prepared and then applied while their nodes
 /// are drained, so they take effect at the same instant. If one fails, all are rolled back.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public interface TransactionAction {
     /// Adds the action's job to a group that succeeds or fails together.

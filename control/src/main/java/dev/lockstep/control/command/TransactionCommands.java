@@ -20,8 +20,6 @@ import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /// The `transaction` command, and the commands that run a single action.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public final class TransactionCommands {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.daemon");

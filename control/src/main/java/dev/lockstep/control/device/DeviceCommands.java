@@ -26,8 +26,6 @@ import org.jspecify.annotations.Nullable;
 import tools.jackson.databind.node.ObjectNode;
 
 /// The commands that add and remove devices.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public final class DeviceCommands {
     /// The event for a removed device.

@@ -20,8 +20,6 @@ import org.jspecify.annotations.Nullable;
 import tools.jackson.databind.node.ObjectNode;
 
 /// The commands for removable media: CDs and floppies.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public final class MediumCommands {
     /// The event for a tray that was opened or closed.

@@ -23,8 +23,6 @@ import tools.jackson.databind.node.ArrayNode;
 import tools.jackson.databind.node.ObjectNode;
 
 /// The monitor commands behind `lockstep disk`.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public final class DiskCommands {
     private final DiskServer server;

@@ -31,8 +31,6 @@ import java.util.stream.Stream;
 import tools.jackson.databind.JsonNode;
 
 /// The parts of a daemon that the operations on its disks use.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public record DiskServer(QmpServer monitor, Names names, NodeCommands nodes, Registry drivers, UserObjects objects) {
     Graph graph() {

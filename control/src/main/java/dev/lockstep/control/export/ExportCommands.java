@@ -36,8 +36,6 @@ import org.jspecify.annotations.Nullable;
 import tools.jackson.databind.node.ArrayNode;
 
 /// The commands for exports and the NBD server.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public final class ExportCommands {
     /// The event for a removed export.

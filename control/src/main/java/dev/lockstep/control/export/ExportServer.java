@@ -19,8 +19,6 @@ import java.util.function.ToIntFunction;
 import org.jspecify.annotations.Nullable;
 
 /// The daemon's NBD server, if one is running. It serves the NBD exports of an [ExportTable].
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public final class ExportServer implements Exports {
     private final ExportTable table;

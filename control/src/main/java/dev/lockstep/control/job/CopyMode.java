@@ -1,8 +1,6 @@
 package dev.lockstep.control.job;
 
 /// When a mirror writes guest data to its target.
-///
-/// @hidden
 public enum CopyMode {
     BACKGROUND,
     WRITE_BLOCKING

@@ -13,8 +13,6 @@ import java.util.Collection;
 import java.util.Set;
 
 /// The driver of a job that creates or amends an image, or maintains a quorum. The job remains until `job-dismiss`.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public record ImageWork(Step step) implements LiveWork {
     /// The job's work, which can be paused and cancelled only where it calls [LiveJob#advance].

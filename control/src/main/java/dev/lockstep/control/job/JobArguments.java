@@ -7,8 +7,6 @@ import dev.lockstep.control.command.Argument;
 import org.jspecify.annotations.Nullable;
 
 /// The arguments that all block jobs share.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public record JobArguments(
         @Argument("The job ID; by default the device's name.") @Nullable

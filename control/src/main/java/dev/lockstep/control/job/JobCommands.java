@@ -37,8 +37,6 @@ import tools.jackson.databind.node.ObjectNode;
 
 /// The daemon's jobs and the commands that control them. Most commands exist twice: as `job-*`, and as the legacy
 /// `block-job-*`, which call the job ID `device`.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public final class JobCommands implements LiveListener {
     /// The type of mirror jobs.

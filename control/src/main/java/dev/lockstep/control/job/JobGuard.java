@@ -13,8 +13,6 @@ import java.util.stream.Stream;
 
 /// Rejects the users of a node that would read wrong data beside a job, or would corrupt its result. A guard knows
 /// nodes by name, because a reopen replaces them.
-///
-/// @hidden
 @FunctionalInterface
 @SuppressWarnings("InvalidBlockTag")
 public interface JobGuard {

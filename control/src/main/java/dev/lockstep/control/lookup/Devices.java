@@ -11,8 +11,6 @@ import java.util.concurrent.atomic.AtomicLong;
 import org.jspecify.annotations.Nullable;
 
 /// The daemon's devices, by ID. Thread-safe.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public final class Devices {
     private final Graph graph;

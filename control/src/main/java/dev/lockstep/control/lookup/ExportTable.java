@@ -42,8 +42,6 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.LoggerFactory;
 
 /// The daemon's exports of all types. Thread-safe.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public final class ExportTable {
     /// The type of an NBD export.
@@ -142,8 +140,6 @@ public final class ExportTable {
     }
 
     /// Returns the site of the image that an export serves at present, or null. It does not block.
-    ///
-    /// @hidden
     public @Nullable ImageSite site(Export export) {
         return entries().stream()
                 .filter(it -> it.export().equals(export))

@@ -11,8 +11,6 @@ import org.jspecify.annotations.Nullable;
 
 /// Resolves the node names and device IDs in commands. Where QEMU takes a device, Lockstep takes an
 /// export ID, the ID from `device_add`, or a node name.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public record Names(Graph graph, ExportTable exports, Devices devices) {
     /// Returns the node with this name.

@@ -43,8 +43,6 @@ import org.jspecify.annotations.Nullable;
 /// That is a plain file name if the file and the node's format suffice, and otherwise `json:{...}`
 /// with the options that affect the content, such as an offset or an overridden backing image. An
 /// instance caches its results, so it serves one command on one thread.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public final class NodeNames {
     /// Options that every driver takes. They do not affect the content.

@@ -7,8 +7,6 @@ import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpServer;
 
 /// Emits `BLOCK_IMAGE_CORRUPTED` the first time that a node finds its image's metadata corrupt.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public record CorruptionEvents(QmpServer monitor, Names names) {
     public static final String CORRUPTED = "BLOCK_IMAGE_CORRUPTED";

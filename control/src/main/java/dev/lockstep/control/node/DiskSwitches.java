@@ -42,8 +42,6 @@ import tools.jackson.databind.node.ArrayNode;
 
 /// Records each switch of a server's disks: those that its start command names, and every other node from its first
 /// export or device.
-///
-/// @hidden
 public final class DiskSwitches implements SwitchRecorder {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.daemon");
 

@@ -21,8 +21,6 @@ import org.jspecify.annotations.Nullable;
 import tools.jackson.databind.node.ArrayNode;
 
 /// The commands that query the graph and change a quorum's children.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public final class GraphCommands {
     private final Names names;

@@ -21,8 +21,6 @@ import org.jspecify.annotations.Nullable;
 import tools.jackson.databind.node.StringNode;
 
 /// `human-monitor-command`, of whose commands only `qemu-io NODE "COMMAND"` is supported.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public final class HumanCommands {
     /// `-d` marks a device ID or path, which is recognized without it too.

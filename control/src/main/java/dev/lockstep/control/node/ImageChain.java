@@ -18,8 +18,6 @@ import org.jspecify.annotations.Nullable;
 /// A node and its backing chain, down to the base image.
 ///
 /// @param nodes the images and the filters above them
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public record ImageChain(List<Node> nodes) {
     /// Returns the current chain of a node, which is empty for null.

@@ -46,8 +46,6 @@ import org.slf4j.LoggerFactory;
 import tools.jackson.databind.JsonNode;
 
 /// The commands that open, close, reopen and resize nodes.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public final class NodeCommands {
     /// The options whose value may be the name of a child node.

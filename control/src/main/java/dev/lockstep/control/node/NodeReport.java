@@ -28,8 +28,6 @@ import tools.jackson.databind.node.ObjectNode;
 ///
 /// @param options returns a node's options; empty for an implicit node
 /// @param saved the copy-before-write filter above each disk that has one
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public record NodeReport(
         Graph graph, Function<Node, Options> options, Map<Node, CopyBeforeWrite> saved, NodeNames names) {

@@ -18,8 +18,6 @@ import org.jspecify.annotations.Nullable;
 import tools.jackson.databind.node.ObjectNode;
 
 /// The Xen and COLO commands, which act on all `replication` nodes at once.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public final class ReplicationCommands {
     /// The event for a change of a node's state or error.

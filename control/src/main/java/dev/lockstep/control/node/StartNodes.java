@@ -22,8 +22,6 @@ import java.util.function.Predicate;
 import org.jspecify.annotations.Nullable;
 
 /// Rewrites the nodes of a start command so that they open each disk's current image.
-///
-/// @hidden
 public final class StartNodes {
     private static final String CHILDREN = "file|image|backing|data-file|target|test|raw|log|children|[0-9]+";
 
@@ -47,7 +45,6 @@ public final class StartNodes {
     ///
     /// @param followed what it opens instead of the named image, if anything
     /// @param below the origin of the image below a window, unless that is a node of the start command
-    /// @hidden
     public record Origin(
             SwitchStore store,
             NamedImage image,

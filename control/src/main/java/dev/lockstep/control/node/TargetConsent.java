@@ -4,8 +4,6 @@ import dev.lockstep.block.open.BlankCheck;
 import dev.lockstep.control.command.Argument;
 
 /// The arguments that switch off the [TargetRules] for one command.
-///
-/// @hidden
 public record TargetConsent(
         @Argument(value = FORCE, otherwise = "false") boolean force,
         @Argument(value = DECRYPT, otherwise = "false") boolean decrypt) {

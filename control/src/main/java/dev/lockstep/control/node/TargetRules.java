@@ -35,8 +35,6 @@ import org.jspecify.annotations.Nullable;
 /// Applies [BlankCheck] and [EncryptionRule] to the targets of snapshots and jobs.
 ///
 /// The checks may take long. They run on the thread of one monitor client or job, and never while a node is drained.
-///
-/// @hidden
 public record TargetRules(Names names, NodeCommands nodes, UserObjects objects) {
     /// Creates an empty image for the data of a disk, with the disk's size, access rights and secret.
     ///

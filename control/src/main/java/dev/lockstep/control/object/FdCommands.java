@@ -16,8 +16,6 @@ import tools.jackson.databind.node.ArrayNode;
 import tools.jackson.databind.node.ObjectNode;
 
 /// The commands that receive file descriptors from clients over a Unix socket.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public final class FdCommands {
     /// The descriptors from `getfd`, by name.

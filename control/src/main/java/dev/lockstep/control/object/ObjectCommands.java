@@ -12,8 +12,6 @@ import dev.lockstep.qmp.QmpException;
 import java.util.List;
 
 /// The commands that add and remove objects, such as secrets and throttle groups.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public final class ObjectCommands {
     private final UserObjects objects;

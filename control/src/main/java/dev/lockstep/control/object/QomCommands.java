@@ -18,8 +18,6 @@ import tools.jackson.databind.node.ArrayNode;
 import tools.jackson.databind.node.StringNode;
 
 /// The commands of QEMU's object model (QOM). An object's path is `/objects/ID`, or just its ID.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public final class QomCommands {
     private static final String OBJECTS = "/objects";

@@ -15,8 +15,6 @@ import org.jspecify.annotations.Nullable;
 /// A relay's process identifies nobody: it may carry several clients, and a client's next connection may come from
 /// another process. A relay has a second socket, to its client, so a process with several counts only if it is a
 /// known client.
-///
-/// @hidden
 public final class ClientProcess {
     private ClientProcess() {}
 

@@ -8,15 +8,12 @@ import java.util.List;
 import org.jspecify.annotations.Nullable;
 
 /// Maps export names to the disks of [OnDemandExports]. Its methods may block, and must be thread-safe.
-///
-/// @hidden
 public interface DiskSource {
     /// A disk that need not be open.
     ///
     /// @param key is equal for the connections that share the disk
     /// @param id the disk's name in the monitor and the log
     /// @param opening opens nodes that close with their last user, and returns an edge to them. It may hang
-    /// @hidden
     record Disk(Object key, String id, FileCalls.Call<Gate, IOException> opening) {}
 
     /// Returns the export names that a listing shows.
@@ -43,8 +40,6 @@ public interface DiskSource {
     default void close() {}
 
     /// The rejection of a client, which receives the message.
-    ///
-    /// @hidden
     final class Rejection extends IOException {
         private static final long serialVersionUID = 1;
 

@@ -9,8 +9,6 @@ import java.util.Objects;
 import java.util.function.Supplier;
 
 /// Declares the QMP command of [OnDemandExports#hold].
-///
-/// @hidden
 public final class HoldCommand {
     /// The command's name.
     public static final String NAME = "block-export-hold";

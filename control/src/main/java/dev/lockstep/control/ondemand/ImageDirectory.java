@@ -25,8 +25,6 @@ import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// The images in a directory, by their file names. Neither a link nor a name inside an image may lead out of it.
-///
-/// @hidden
 public final class ImageDirectory implements DiskSource {
     /// The names that are not served: paths, hidden files, side files, unfinished files, and VMDK's extents.
     private static final Pattern EXCLUDED = Pattern.compile("(?s)|.*/.*|\\..*|.*\\.(lockstep|repagent)(\\..*)?"

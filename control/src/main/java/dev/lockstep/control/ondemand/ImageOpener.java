@@ -15,7 +15,6 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @param daemon the owner of the graph, if the server has a monitor or metrics
 /// @param writesThrough whether each write is durable when it completes
-/// @hidden
 public record ImageOpener(
         Graph graph, @Nullable Daemon daemon, Registry drivers, Inherited defaults, boolean writesThrough) {
     /// Prepares or rejects an open image before it has a client.

@@ -33,8 +33,6 @@ import org.jspecify.annotations.Nullable;
 ///
 /// An anonymous client gets the file that `--identify-by-address` would give it, but only while that cannot have
 /// another client's data.
-///
-/// @hidden
 public final class KeptOverlays implements DiskSource {
     private static final Duration CREATION_TIMEOUT = Duration.ofMinutes(1);
 

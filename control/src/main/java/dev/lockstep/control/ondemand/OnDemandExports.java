@@ -38,8 +38,6 @@ import org.jspecify.annotations.Nullable;
 /// Opens each disk of a [DiskSource] for its first connection, and flushes and closes it after its last. Thread-safe.
 ///
 /// A disk is opened and closed on a thread of its own, so one that hangs holds one thread and delays only its clients.
-///
-/// @hidden
 public final class OnDemandExports implements Exports, Closeable {
     /// How long a stopping server waits for the disks that are still opening. They have no writes to lose.
     private static final Duration STOP_TIMEOUT = Duration.ofSeconds(5);
@@ -73,7 +71,6 @@ public final class OnDemandExports implements Exports, Closeable {
     /// What all exports have in common.
     ///
     /// @param timeout how long a connection may wait for a disk, since its start or the last disk that it found
-    /// @hidden
     public record Settings(String description, int minimumBlockSize, boolean hasAllocationDepth, Duration timeout) {
         /// Rejects the values that an export would reject.
         public Settings {

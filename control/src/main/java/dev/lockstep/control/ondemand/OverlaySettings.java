@@ -11,7 +11,6 @@ import org.jspecify.annotations.Nullable;
 /// @param template read-only; the overlays have its export name
 /// @param limitBytes the space that each overlay may take
 /// @param identifiesByAddress whether an address or a user identifies a client
-/// @hidden
 public record OverlaySettings(Export template, ImageOpener opener, long limitBytes, boolean identifiesByAddress) {
     String exportName() {
         return template.name();

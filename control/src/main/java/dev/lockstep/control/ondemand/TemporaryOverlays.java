@@ -29,8 +29,6 @@ import org.jspecify.annotations.Nullable;
 /// 1. An overlay ends with its last connection if that ends cleanly, or if nothing has been written.
 /// 2. Otherwise it waits for its owner's next connection, provided that the owner is a single client.
 /// 3. An owner whose overlay was discarded in any other way is rejected, because it may be a running guest.
-///
-/// @hidden
 public final class TemporaryOverlays implements DiskSource {
     /// A file system's block, so that most writes copy nothing from the template.
     private static final int CLUSTER_BYTES = 4096;

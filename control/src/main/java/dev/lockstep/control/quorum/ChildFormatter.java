@@ -37,7 +37,6 @@ import tools.jackson.databind.JsonNode;
 ///
 /// @param models the children that can be read, the best model first
 /// @param given further options of `img create` for the highest format
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public record ChildFormatter(
         Graph graph, NodeCommands nodes, Registry drivers, UserObjects objects, List<Node> models, Options given) {

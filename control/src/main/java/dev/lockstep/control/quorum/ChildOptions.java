@@ -20,8 +20,6 @@ import java.util.Set;
 import org.jspecify.annotations.Nullable;
 
 /// Derives the options of a quorum's new child: the formats, filters and settings of the old child, on new storage.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public record ChildOptions(Graph graph, NodeCommands nodes) {
     /// The drivers besides the formats that need nothing but their `file`.

@@ -36,8 +36,6 @@ import tools.jackson.databind.node.ArrayNode;
 import tools.jackson.databind.node.ObjectNode;
 
 /// The commands that report, verify and repair quorums.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public final class QuorumCommands {
     private final Names names;

@@ -14,8 +14,6 @@ import tools.jackson.databind.node.ArrayNode;
 import tools.jackson.databind.node.ObjectNode;
 
 /// Reports the children of the quorums in a graph.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public record QuorumReport(Graph graph) {
     /// Returns the reply of `query-quorum`.

@@ -26,8 +26,6 @@ import org.jspecify.annotations.Nullable;
 import tools.jackson.databind.JsonNode;
 
 /// The commands for external snapshots (overlays) and internal qcow2 snapshots.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public final class SnapshotCommands {
     private final Names names;

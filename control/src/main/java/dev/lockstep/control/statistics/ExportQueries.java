@@ -9,8 +9,6 @@ import java.util.List;
 import tools.jackson.databind.node.ArrayNode;
 
 /// Statistics and health queries for a server that has fixed exports and no storage daemon.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public final class ExportQueries {
     private ExportQueries() {}

@@ -30,8 +30,6 @@ import tools.jackson.databind.node.ArrayNode;
 import tools.jackson.databind.node.ObjectNode;
 
 /// The commands for I/O statistics, latency histograms and write thresholds.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public final class StatisticsCommands {
     /// The event for a write beyond a node's threshold.

@@ -18,8 +18,6 @@ import java.util.List;
 import org.jspecify.annotations.Nullable;
 
 /// The command that sets I/O limits on a disk in use.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public final class ThrottleCommands {
     private final Names names;

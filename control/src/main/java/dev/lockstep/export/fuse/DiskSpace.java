@@ -3,8 +3,6 @@ package dev.lockstep.export.fuse;
 import java.io.IOException;
 
 /// The operations on a disk that involve its other users, and so cannot be requests on the export's edge.
-///
-/// @hidden
 public interface DiskSpace {
     /// Grows or shrinks the disk.
     void resize(long bytes) throws IOException;

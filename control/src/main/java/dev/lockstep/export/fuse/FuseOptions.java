@@ -9,7 +9,6 @@ import java.nio.file.Path;
 /// @param growable whether a write beyond the end grows the disk
 /// @param requestBytesMax the size at which the kernel splits requests: 256 KiB or 1 MiB. An export keeps a
 ///     buffer of this size
-/// @hidden
 public record FuseOptions(Path mountpoint, boolean growable, AllowOther allowOther, int requestBytesMax) {
     public FuseOptions(Path mountpoint, boolean growable, AllowOther allowOther) {
         this(mountpoint, growable, allowOther, TransferBuffers.BYTES_MAX);

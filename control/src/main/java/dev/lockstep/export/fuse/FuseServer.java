@@ -16,8 +16,6 @@ import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /// Serves one disk as a mounted file.
-///
-/// @hidden
 public final class FuseServer implements Endpoint {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.export");
 

@@ -10,7 +10,6 @@ import java.nio.ByteOrder;
 /// @param serial the serial number, of which the guest sees 20 bytes
 /// @param blockBytes the logical block size
 /// @param queues the most queues that the front end may start
-/// @hidden
 public record DeviceOptions(String serial, long blockBytes, long queues) {
     /// The protocol has 8 bits for the number of a queue.
     public static final int QUEUES_MAX = 256;

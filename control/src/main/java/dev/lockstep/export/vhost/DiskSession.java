@@ -6,8 +6,6 @@ import dev.lockstep.nbd.Export;
 import org.jspecify.annotations.Nullable;
 
 /// The use of a disk by one connection of a front end. Thread-safe.
-///
-/// @hidden
 public interface DiskSession extends AutoCloseable {
     /// The size of [Lease#history] may not exceed this many bytes.
     int HISTORY_BYTES = 64;

@@ -20,8 +20,6 @@ import org.slf4j.LoggerFactory;
 
 /// Serves one disk to one front end at a time. The next front end waits until the requests of the previous one have
 /// ended, so that a repeated write cannot be overtaken by its first attempt. Without a front end it has no thread.
-///
-/// @hidden
 public final class VhostUserServer implements Endpoint {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.export");
 

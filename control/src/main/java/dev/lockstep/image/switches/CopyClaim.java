@@ -12,7 +12,6 @@ import java.util.UUID;
 ///
 /// @param disk the location of the disk's top image, as [ImagePlace#locate] returns it
 /// @param storage the location of the target
-/// @hidden
 public record CopyClaim(String disk, String storage) {
     /// Whether the disk has the claim.
     public boolean exists() throws IOException {

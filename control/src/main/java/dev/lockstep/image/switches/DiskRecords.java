@@ -10,8 +10,6 @@ import java.util.ArrayList;
 import java.util.List;
 
 /// The changes that concern all records of a disk.
-///
-/// @hidden
 public record DiskRecords(SwitchStore store) {
     /// Deletes the records of a disk whose server has been started with the name of the current image.
     public void retire(ImagePlace current, String server) throws IOException {

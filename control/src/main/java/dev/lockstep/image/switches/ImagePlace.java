@@ -27,7 +27,6 @@ import java.util.stream.Stream;
 /// @param given the result of [#locate]
 /// @param name the same without symbolic links
 /// @param identity as [ImageIdentity] has it; the name of an image that is not a file; empty if it is missing
-/// @hidden
 public record ImagePlace(String given, String name, String identity) {
     /// Begins the location of a quorum.
     public static final String QUORUM = "quorum ";

@@ -23,12 +23,8 @@ import org.slf4j.LoggerFactory;
 
 /// An image that a command names, and what the [SwitchRule]s make of that name. A server calls [#resolve], and other
 /// commands call [#check].
-///
-/// @hidden
 public final class NamedImage {
     /// What a command does with an image.
-    ///
-    /// @hidden
     public enum Use {
         /// Reads it. That fails if a disk has moved from this very file, and warns if it is otherwise outdated.
         READ,

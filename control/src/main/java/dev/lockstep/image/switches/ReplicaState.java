@@ -18,8 +18,6 @@ import org.slf4j.LoggerFactory;
 ///
 /// The state files beside the image are the evidence, even if the image is missing. `img create` does not ask, because
 /// a node accepts an empty image as a replacement. The methods block if its drive hangs.
-///
-/// @hidden
 public final class ReplicaState {
     /// Follows the name of a pair's first image in the default name of its state.
     public static final String PAIR_SUFFIX = ".lockstep";

@@ -14,8 +14,6 @@ import tools.jackson.databind.JsonNode;
 import tools.jackson.databind.node.ObjectNode;
 
 /// States that a disk has left an image. `docs/design/switches.md` describes the fields.
-///
-/// @hidden
 public record SwitchRecord(ImagePlace image, Start start, boolean overwritten, Current current, long modified) {
     private static final int VERSION = 1;
 
@@ -23,7 +21,6 @@ public record SwitchRecord(ImagePlace image, Start start, boolean overwritten, C
     ///
     /// @param server the address of its monitor
     /// @param layers the result of [ImagePlace#layers] for its options; empty if it names another image
-    /// @hidden
     public record Start(String server, List<String> layers) {
         /// Stands for a command that is not a server with a monitor.
         public static final Start NONE = new Start("", List.of());
@@ -34,7 +31,6 @@ public record SwitchRecord(ImagePlace image, Start start, boolean overwritten, C
     /// @param serial grows with each switch of the disk
     /// @param options open the image; empty if the record is not trusted
     /// @param layers the whole chain, in the form of [ImagePlace#layers]
-    /// @hidden
     public record Current(long serial, ImagePlace place, Options options, List<String> layers, boolean readOnly) {
         /// Whether an image is part of this chain.
         public boolean uses(ImagePlace image) {

@@ -39,7 +39,6 @@ import tools.jackson.databind.JsonNode;
 /// where other users and hosts find it. One copy suffices.
 ///
 /// @param directories the state directories that are read; the first is also written
-/// @hidden
 public record SwitchStore(List<Path> directories) {
     /// The store that this process's environment selects.
     public static final SwitchStore HOST = new SwitchStore(StateDirectories.of("switches"));

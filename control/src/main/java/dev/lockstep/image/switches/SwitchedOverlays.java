@@ -9,8 +9,6 @@ import java.util.List;
 import java.util.stream.Stream;
 
 /// Answers questions about overlays from the switch records, including those of earlier releases.
-///
-/// @hidden
 public final class SwitchedOverlays implements OverlayRecords.Switches {
     private final SwitchStore store = SwitchStore.HOST;
 

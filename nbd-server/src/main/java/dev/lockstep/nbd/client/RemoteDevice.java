@@ -408,7 +408,6 @@ public final class RemoteDevice implements Startable, Abortable, ExportClient, I
         return connections.reconnections.get();
     }
 
-    /// @hidden
     @Override
     public boolean pin(ImagePin pin) throws BlockException {
         connections.pin = pin;
@@ -425,14 +424,12 @@ public final class RemoteDevice implements Startable, Abortable, ExportClient, I
         return connections.pick().export().name();
     }
 
-    /// @hidden
     @Override
     public @Nullable BlockException disconnection() {
         BlockException failure = connections.failure();
         return failure != null ? failure : connections.pick().loss();
     }
 
-    /// @hidden
     @Override
     public @Nullable ImageSite site() {
         NbdConnection first = connections.working().stream().findFirst().orElseGet(connections::pick);

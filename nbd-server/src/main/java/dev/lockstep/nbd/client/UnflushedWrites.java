@@ -19,8 +19,6 @@ import org.jspecify.annotations.Nullable;
 ///
 /// A *route* is a way to the disk, such as a connection; the caller numbers them in ascending order from 0. All
 /// methods are thread-safe. The caller has at most one write to a range outstanding.
-///
-/// @hidden
 public final class UnflushedWrites {
     /// What is assumed of writes that cannot be verified.
     public enum Unverifiable {

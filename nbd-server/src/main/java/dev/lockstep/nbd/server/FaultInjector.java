@@ -13,8 +13,6 @@ import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
 /// The active faults of a server. Without any, a request costs one check of an empty list.
-///
-/// @hidden
 public class FaultInjector implements FaultSource {
     private final List<Injected> injected = new CopyOnWriteArrayList<>();
 

@@ -62,7 +62,6 @@ public final class InheritedSockets {
     /// Returns true for a Unix socket and false for a TCP socket.
     ///
     /// @throws IOException if the descriptor is not a socket, or is of another family, such as vsock
-    /// @hidden
     public static boolean isUnix(int fd) throws IOException {
         return switch (option(fd, SO_DOMAIN)) {
             case AF_UNIX -> true;

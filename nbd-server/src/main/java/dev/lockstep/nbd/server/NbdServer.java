@@ -135,7 +135,6 @@ public final class NbdServer implements AutoCloseable {
     ///
     /// @param isExplicit false for a TCP address whose host the operator has omitted. The listener then admits only
     ///     this process's user and root, unless the options name networks or TLS authenticates the clients
-    /// @hidden
     public Address listen(Address address, IpFamilies families, boolean isExplicit) throws IOException {
         Address bound = listeners.listen(address, families, isExplicit);
         warnIfExposed();
@@ -143,8 +142,6 @@ public final class NbdServer implements AutoCloseable {
     }
 
     /// Logs one warning if any host can write to an export. The owner of the exports calls it after adding one.
-    ///
-    /// @hidden
     public void warnIfExposed() {
         listeners.warnIfExposed(exports::list);
     }
@@ -216,8 +213,6 @@ public final class NbdServer implements AutoCloseable {
     }
 
     /// Does [#closeConnections] for all exports that match.
-    ///
-    /// @hidden
     public void closeConnectionsIf(Predicate<Export> unwanted) throws InterruptedException {
         for (Connection connection : disconnectClientsOf(unwanted)) {
             connection.awaitEnd();
@@ -230,15 +225,11 @@ public final class NbdServer implements AutoCloseable {
     }
 
     /// Does [#hangUp(Export)] for all exports that match.
-    ///
-    /// @hidden
     public void hangUpIf(Predicate<Export> unwanted) throws InterruptedException {
         List<Connection> _ = disconnectClientsOf(unwanted);
     }
 
     /// Returns the export of each connection that is open or has requests in flight.
-    ///
-    /// @hidden
     public List<Export> exportsInUse() {
         return connections.stream()
                 .flatMap(it -> Stream.ofNullable(it.export()))
@@ -246,8 +237,6 @@ public final class NbdServer implements AutoCloseable {
     }
 
     /// Returns the IDs of the processes that are connected to some exports through a Unix socket.
-    ///
-    /// @hidden
     public Set<Integer> clientProcesses(Predicate<Export> wanted) {
         return clientsOf(wanted)
                 .map(it -> it.peer.unixProcessId())
@@ -286,8 +275,6 @@ public final class NbdServer implements AutoCloseable {
     }
 
     /// Waits as [#awaitLastClient()] does, but gives a client whose connection has broken some time to reconnect.
-    ///
-    /// @hidden
     public void awaitLastClient(Duration reconnectTime) throws InterruptedException {
         lock.lock();
         try {

@@ -20,8 +20,6 @@ import org.jspecify.annotations.Nullable;
 
 /// TLS with pre-shared keys that are replaced while connections are open. It tracks the sessions, so that a server
 /// can end those of a withdrawn key, except the ones that trusted peers report as their own. Thread-safe.
-///
-/// @hidden
 public final class PskSessions {
     private static final String ID_LABEL = "EXPERIMENTAL lockstep session";
     private static final int ID_BYTES = 15;

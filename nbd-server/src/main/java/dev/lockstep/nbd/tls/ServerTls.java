@@ -26,8 +26,6 @@ public record ServerTls(TlsCredentials credentials, boolean required, TlsAuthori
     }
 
     /// Returns whether every client must present a certificate or a pre-shared key.
-    ///
-    /// @hidden
     public boolean authenticatesClients() {
         return required && (!(credentials instanceof X509Credentials x509) || x509.verifiesPeer());
     }

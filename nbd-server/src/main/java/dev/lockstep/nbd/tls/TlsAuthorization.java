@@ -13,8 +13,6 @@ public interface TlsAuthorization {
     boolean allows(String identity);
 
     /// Returns the rules for a handshake that begins now. It may block, so that their [#allows] need not.
-    ///
-    /// @hidden
     default TlsAuthorization current() {
         return this;
     }

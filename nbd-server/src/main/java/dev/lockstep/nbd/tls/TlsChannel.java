@@ -194,8 +194,6 @@ public final class TlsChannel implements ByteChannel, GatheringByteChannel {
     }
 
     /// A read from the socket that returns 0 if nothing arrives in time.
-    ///
-    /// @hidden
     @FunctionalInterface
     public interface TimedRead {
         /// Returns the number of bytes, or -1 at the end of the stream.
@@ -205,7 +203,6 @@ public final class TlsChannel implements ByteChannel, GatheringByteChannel {
     /// Reads after the handshake, and waits for at most one call of `socketRead`.
     ///
     /// @return the number of bytes; 0 if no complete record with data has arrived; -1 at the end of the stream
-    /// @hidden
     public int readOnce(ByteBuffer target, TimedRead socketRead) throws IOException {
         if (decrypted.hasRemaining()) {
             return read(target);

@@ -3,8 +3,6 @@ package dev.lockstep.nbd.tls;
 import java.io.IOException;
 
 /// A TLS handshake has not completed, or a session has failed.
-///
-/// @hidden
 public final class TlsException extends IOException {
     private static final long serialVersionUID = 1;
 

@@ -68,15 +68,11 @@ public final class TlsFailure {
     }
 
     /// Returns the failure of a client that the authorization rules reject.
-    ///
-    /// @hidden
     public static IOException unauthorized(String identity) {
         return new Unauthorized(identity);
     }
 
     /// Returns whether a server has failed to establish a session, or has not authorized its client.
-    ///
-    /// @hidden
     public static boolean isRejection(Throwable failure) {
         return failure instanceof Unauthorized || TlsException.isCauseOf(failure);
     }
@@ -84,7 +80,6 @@ public final class TlsFailure {
     /// Describes a handshake that has failed on a server, unless the client has only disconnected.
     ///
     /// @param log receives the kind of the failure for a [FailureLog], and its cause and remedy
-    /// @hidden
     public static void report(@Nullable Throwable failure, BiConsumer<Object, String> log) {
         Explanation found = explain(failure);
         if (found.kind == Kind.DISCONNECTED) {
@@ -135,7 +130,6 @@ public final class TlsFailure {
     /// Returns whether a connection has failed because the server does not have the client's pre-shared key.
     ///
     /// @param failure one whose message includes the result of [#words]
-    /// @hidden
     public static boolean isKeyRejection(Throwable failure) {
         String message = String.valueOf(failure.getMessage());
         return message.contains(KEYS_DIFFER) || message.contains(UNKNOWN_KEY);

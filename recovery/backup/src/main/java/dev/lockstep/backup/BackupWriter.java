@@ -19,8 +19,6 @@ import org.jspecify.annotations.Nullable;
 
 /// Adds one backup to a repository. The caller writes each disk, and then commits. Closing the writer without a commit
 /// removes what was written.
-///
-/// @hidden
 public final class BackupWriter implements AutoCloseable {
     private final Repository repository;
     private final int id;

@@ -19,8 +19,6 @@ import java.util.Queue;
 import java.util.concurrent.ConcurrentLinkedQueue;
 
 /// The blocks in which a target differs from a source. Neither may change between the comparison and [#write].
-///
-/// @hidden
 public final class Delta {
     private static final long BLOCK_BYTES_MIN = 4096;
 

@@ -18,7 +18,6 @@ import java.util.Base64;
 import java.util.stream.Stream;
 
 /// The LUKS passphrase of a repository's images, from a key file.
-/// @hidden
 public final class EncryptionKey {
     /// The time to derive a random key's slot key. Opening a chain takes this for each image.
     private static final Duration RANDOM_KEY_EFFORT = Duration.ofMillis(10);

@@ -16,7 +16,6 @@ import java.util.function.Consumer;
 
 /// Turns SIGINT, SIGTERM and SIGHUP into an interrupt of the creating thread, and delays the exit until that thread
 /// has cleaned up and closed this object.
-/// @hidden
 public final class Interruption implements AutoCloseable {
     /// Enough to stop a freeze hook and run a thaw hook. It bounds the wait for a stalled file system.
     private static final Duration CLEANUP_TIMEOUT = Duration.ofSeconds(45);

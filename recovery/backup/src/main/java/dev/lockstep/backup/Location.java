@@ -14,8 +14,6 @@ import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// Where a repository is: a directory, or a prefix in an S3 bucket. [#toString] returns it as the user wrote it.
-///
-/// @hidden
 public final class Location {
     private static final String SCHEME = "s3://";
 

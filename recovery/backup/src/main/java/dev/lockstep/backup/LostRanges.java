@@ -15,8 +15,6 @@ import java.util.function.Predicate;
 import java.util.stream.Collectors;
 
 /// What the lost ranges of a backup mean for its readers and for the retention.
-///
-/// @hidden
 public final class LostRanges {
     private static final int NAMED_MAX = 4;
 

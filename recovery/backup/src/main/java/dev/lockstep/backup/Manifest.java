@@ -37,7 +37,6 @@ import tools.jackson.databind.json.JsonMapper;
 /// @param revision a random value that differs in each stored manifest
 /// @param lastId the highest ID that a backup has had or was about to get
 /// @param garbage the images that may exist although they are not listed, and that the next writer deletes
-/// @hidden
 public record Manifest(
         int version,
         String repository,

@@ -22,8 +22,6 @@ import java.util.stream.Stream;
 /// Before a backup is removed, the images that its kept successor does not share with it are verified. So the successor
 /// can be restored if the removed backup could. Images on which a kept backup builds stay until the [MergePlanner]
 /// merges them. If a merge is due but does not happen, its backups stay listed, which makes it due in the next prune.
-///
-/// @hidden
 public final class Pruner {
     /// The rules for keeping backups.
     public interface Policy {

@@ -19,8 +19,6 @@ import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// A locked repository: its manifest and its images. Used by one thread at a time.
-///
-/// @hidden
 public final class Repository implements AutoCloseable {
     /// The longest backing chain. It bounds the open files and the memory of a restore.
     public static final int CHAIN_MAX = 100;

@@ -2,8 +2,6 @@ package dev.lockstep.backup;
 
 import java.io.IOException;
 /// Another command or host is using the repository. Nothing is damaged, and the operation can be repeated later.
-///
-/// @hidden
 
 public final class RepositoryBusyException extends IOException {
     private static final long serialVersionUID = 1L;

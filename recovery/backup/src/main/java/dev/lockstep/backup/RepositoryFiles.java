@@ -17,7 +17,6 @@ import java.nio.file.StandardOpenOption;
 import java.nio.file.attribute.PosixFilePermissions;
 
 /// Every file operation that changes a repository. Tests override them to inject faults.
-/// @hidden
 public class RepositoryFiles {
     /// Creates an empty file, which must not exist, with mode 0600.
     public static Path createPrivate(Path file) throws IOException {

@@ -32,8 +32,6 @@ import java.util.function.LongConsumer;
 
 /// Writes one disk of a backup to a file, a block device or an open disk. Nothing is overwritten before the
 /// backup has been verified.
-///
-/// @hidden
 public final class Restorer {
     /// The format of the restored disk.
     public enum Format {

@@ -18,7 +18,6 @@ import java.util.stream.IntStream;
 ///
 /// @param last how many of the newest
 /// @param hourly for how many of the latest hours that have one the newest is kept; likewise the others
-/// @hidden
 public record Retention(int last, int hourly, int daily, int weekly, int monthly) {
     /// @throws IllegalArgumentException if a count is negative
     public Retention {

@@ -14,7 +14,6 @@ import java.util.function.Predicate;
 ///
 /// @param forgotten the current names of the disks for which no backup is kept. Of several disks with one
 ///     name, the newest is not forgotten
-/// @hidden
 public record RetentionPolicy(Retention retention, ZoneId zone, List<String> forgotten) implements Pruner.Policy {
     @Override
     public List<Manifest.Backup> select(Manifest manifest, Predicate<Manifest.Disk> counted) {

@@ -22,7 +22,6 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @param sourceId identifies the snapshot, so that the next backup can build on this one
 /// @param attachments small files by name
-/// @hidden
 public record SnapshotBackup(
         String sourceId, Instant time, List<Disk> disks, Map<String, byte[]> attachments, boolean compress) {
     /// Copies whole clusters of the new image, and only the ranges that the source selects.

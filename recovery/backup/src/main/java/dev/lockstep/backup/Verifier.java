@@ -15,8 +15,6 @@ import org.jspecify.annotations.Nullable;
 
 /// Compares a repository's images with the manifest. It reads each image at most once, and not from the page cache.
 /// Of an archived image, only the length is compared.
-///
-/// @hidden
 public final class Verifier {
     /// What is compared.
     public enum Depth {

@@ -8,8 +8,6 @@ import java.security.MessageDigest;
 import org.jspecify.annotations.Nullable;
 
 /// Computes the cluster hashes of `HASH_REQ` in one forward pass, without reading holes. Not thread-safe.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public final class ClusterHasher {
     /// Reads from the disk.

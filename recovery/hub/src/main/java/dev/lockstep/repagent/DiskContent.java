@@ -1,8 +1,6 @@
 package dev.lockstep.repagent;
 
 /// Whether an agent has found data on a disk that the hub may not know. The protocol transmits the ordinal.
-///
-/// @hidden
 public enum DiskContent {
     /// The agent has not looked, or is of an earlier release.
     UNREPORTED,

@@ -1,8 +1,6 @@
 package dev.lockstep.repagent;
 
 /// What an agent knows about a disk's files since a hub last accepted them. The protocol transmits the ordinal.
-///
-/// @hidden
 public enum FileState {
     /// The agent is of an earlier release, which does not report this.
     UNREPORTED,

@@ -30,14 +30,12 @@ public sealed interface Message {
     /// Requests the history of a volume, before [Welcome].
     ///
     /// @param history identifies the machine on this hub; 0 if it is unknown
-    /// @hidden
     @SuppressWarnings("InvalidBlockTag")
     record HistoryReq(String volume, long history) implements Message {}
 
     /// The reply to a [HistoryReq]. The agent also sends one when it has stored a new position.
     ///
     /// @param volume the name of the volume; empty if the agent does not have it
-    /// @hidden
     @SuppressWarnings("InvalidBlockTag")
     record HistoryRes(String volume, UUID generation, Position position, FileState files, DiskContent content)
             implements Message {

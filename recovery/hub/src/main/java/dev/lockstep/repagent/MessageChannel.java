@@ -71,8 +71,6 @@ public final class MessageChannel implements Closeable {
     }
 
     /// Returns the amount received so far, including a part of the next message.
-    ///
-    /// @hidden
     public long receivedBytes() {
         return receivedBytes.get();
     }

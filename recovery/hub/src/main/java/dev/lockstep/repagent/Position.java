@@ -7,7 +7,6 @@ import java.nio.ByteBuffer;
 /// @param history identifies the machine on its hub
 /// @param token identifies a connection, and is greater for each later one; 0 if no hub has assigned one
 /// @param acknowledged a sequence number that the hub has acknowledged
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public record Position(long history, long token, long acknowledged) {
     /// The position of a volume without a history.

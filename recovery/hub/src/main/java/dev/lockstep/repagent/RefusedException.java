@@ -3,8 +3,6 @@ package dev.lockstep.repagent;
 import java.io.IOException;
 
 /// The hub has rejected an agent. The message is the reason for the operator.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public final class RefusedException extends IOException {
     private static final long serialVersionUID = 1L;

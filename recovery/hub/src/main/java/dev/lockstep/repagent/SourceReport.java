@@ -10,7 +10,6 @@ import java.nio.ByteOrder;
 /// @param fileSystem equal for volumes that share their free space; 0 if the free space is unknown
 /// @param freeBytes the free space of that file system when the connection began
 /// @param allocatedBytes the space that the volume had then
-/// @hidden
 public record SourceReport(long zeroBytes, boolean isInUse, long fileSystem, long freeBytes, long allocatedBytes) {
     /// The length of the encoding.
     public static final int BYTES = 5 * Long.BYTES;

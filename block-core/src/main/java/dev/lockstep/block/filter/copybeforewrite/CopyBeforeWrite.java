@@ -94,8 +94,6 @@ public final class CopyBeforeWrite extends TrackingFilter implements SnapshotSou
     }
 
     /// Sets an action that runs before the snapshot breaks, and so before a write whose old data is not preserved.
-    ///
-    /// @hidden
     public void beforeLoss(Runnable action) {
         beforeLoss = action;
     }

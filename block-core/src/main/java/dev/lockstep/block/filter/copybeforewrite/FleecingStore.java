@@ -10,8 +10,6 @@ import java.util.Set;
 
 /// A store for old data whose writes return only after the earlier requests of a [FleecingImage]'s users. A read
 /// that has found a cluster unallocated may still be on its way to the disk.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public final class FleecingStore extends FilterDevice {
     private final FleecingImage image;

@@ -111,8 +111,6 @@ public final class CopyOnReadDevice extends ResizableFilter {
     }
 
     /// Returns whether an extent of the image is copied.
-    ///
-    /// @hidden
     public boolean isCopied(Extent extent) {
         return bottom == ALL ? extent.depth() != 1 : extent.depth() > 1 && extent.depth() <= bottom;
     }

@@ -46,8 +46,6 @@ public final class FaultDevice extends ResizableFilter implements Abortable {
     }
 
     /// Creates a filter that shares the present and future rules of another, with their counts.
-    ///
-    /// @hidden
     public FaultDevice(FaultDevice shared, Gate child) {
         super(child);
         this.gate = child;

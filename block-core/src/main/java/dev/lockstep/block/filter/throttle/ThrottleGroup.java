@@ -78,8 +78,6 @@ public final class ThrottleGroup {
     }
 
     /// One device of the group. Its requests of each direction are admitted in order.
-    ///
-    /// @hidden
     public final class Member {
         /// Each held by the member's first request of a direction.
         private final ReentrantLock firstRead = new ReentrantLock(true);

@@ -41,7 +41,6 @@ public final class Qcow2Checker {
     /// Repairs an image whose mapping log is still to be replayed.
     ///
     /// @param firstFree the unreferenced clusters before this one may hold data
-    /// @hidden
     public static CheckResult repairAll(Gate file, long firstFree, Consumer<String> findings) throws BlockException {
         Qcow2Checker checker = new Qcow2Checker(CheckedFile.open(file), MEMORY_BYTES);
         checker.firstFree = firstFree;

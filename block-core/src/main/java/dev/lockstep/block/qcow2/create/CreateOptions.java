@@ -88,8 +88,6 @@ public record CreateOptions(
     }
 
     /// Fails if an option or a combination of options is invalid.
-    ///
-    /// @hidden
     public void check() throws BlockException {
         require(size >= 0, "its size is negative or more than 2^63 bytes");
         require(version == 2 || version == 3, "compat must be 0.10 or 1.1");
@@ -142,8 +140,6 @@ public record CreateOptions(
 
     /// Returns whether the new image reads as zeroes, apart from its backing file. Clusters that are mapped without
     /// being written show the contents of an existing data file.
-    ///
-    /// @hidden
     public boolean readsAsZero() {
         boolean isErased = preallocation == Preallocation.FALLOC || preallocation == Preallocation.FULL;
         return !mapped() || dataFile == null || isErased;

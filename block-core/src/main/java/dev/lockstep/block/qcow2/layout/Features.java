@@ -12,8 +12,6 @@ public record Features(long incompatible, long compatible, long autoclear) {
     public static final Features NONE = new Features(0, 0, 0);
 
     /// The autoclear bit of the extension [UnknownExtension#COLO_STAGE]. It has no entry in the feature name table.
-    ///
-    /// @hidden
     public static final long COLO_STAGE = 1L << 53;
 
     /// Autoclear bits 16 to 47 hold the token of a mapping log while the image is being written.
@@ -22,15 +20,11 @@ public record Features(long incompatible, long compatible, long autoclear) {
     private static final long LOG_TOKEN = 0xffff_ffffL << LOG_TOKEN_SHIFT;
 
     /// Returns the token of the image's mapping log, or 0.
-    ///
-    /// @hidden
     public int logToken() {
         return (int) (autoclear >>> LOG_TOKEN_SHIFT);
     }
 
     /// Returns a copy with another [#logToken].
-    ///
-    /// @hidden
     public Features withLogToken(int token) {
         long bits = ((long) token << LOG_TOKEN_SHIFT) & LOG_TOKEN;
         return new Features(incompatible, compatible, (autoclear & ~LOG_TOKEN) | bits);

@@ -190,8 +190,6 @@ public record Header(
     }
 
     /// Returns a copy with an extension, in place of any of the same type.
-    ///
-    /// @hidden
     public Header withExtension(UnknownExtension extension) {
         List<UnknownExtension> all = new ArrayList<>(unknownExtensions);
         all.removeIf(other -> other.type() == extension.type());

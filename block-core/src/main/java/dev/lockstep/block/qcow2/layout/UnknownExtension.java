@@ -8,8 +8,6 @@ import java.nio.ByteBuffer;
 /// @param data its bytes; read-only
 public record UnknownExtension(int type, ByteBuffer data) {
     /// `LSco`, the stage of a COLO secondary. Storing it sets the bit [Features#COLO_STAGE], except in version 2.
-    ///
-    /// @hidden
     public static final int COLO_STAGE = 0x4c53636f;
 
     /// Takes a copy of the bytes.

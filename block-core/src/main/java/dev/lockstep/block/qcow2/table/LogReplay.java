@@ -12,8 +12,6 @@ import org.jspecify.annotations.Nullable;
 
 /// Restores the L2 entries of a killed process from its mapping log. A change has a guest offset and the two words of
 /// an [Entry]. The refcounts follow from the entries.
-///
-/// @hidden
 public final class LogReplay {
     private final Entries entries;
 

@@ -158,8 +158,6 @@ public final class Mappings {
 
     /// Reserves the space of the L2 tables from `offset` to `end`, so that [#change] cannot fail for lack of it.
     /// A caller that allocates clusters does this first.
-    ///
-    /// @hidden
     public void reserve(long offset, long end) throws BlockException {
         for (long at = offset; at < end; at += geometry.l2Coverage() - at % geometry.l2Coverage()) {
             int index = l1Index(at);

@@ -343,8 +343,6 @@ public final class Refcounts {
     }
 
     /// Reserves the space of all refcount blocks. No request may be in flight.
-    ///
-    /// @hidden
     public void reserveAllBlocks() throws BlockException {
         reserveBlocks(new HostRange(0, Math.min(usedEnd, (long) table.length() * perBlock)));
     }

@@ -122,8 +122,6 @@ public final class Tables {
     }
 
     /// Whether a write to a mapping that has been looked up can complete without a commit.
-    ///
-    /// @hidden
     public boolean canWriteNow() {
         return file.damage() == null && !file.log().isBehind();
     }
@@ -139,8 +137,6 @@ public final class Tables {
     }
 
     /// A request that may allocate or unmap clusters. It can be repeated after a failure.
-    ///
-    /// @hidden
     public interface Request {
         /// Executes the request.
         void run() throws BlockException;
@@ -148,8 +144,6 @@ public final class Tables {
 
     /// Runs a request in an epoch. Unmapped clusters become reusable only by a commit, so this commits when many of
     /// them wait, and when the request finds no space. The request is then repeated.
-    ///
-    /// @hidden
     public void change(Request request) throws BlockException {
         while (true) {
             long freed = space.freedClusters();
@@ -211,7 +205,6 @@ public final class Tables {
     /// Writes a buffer to clusters from [#allocate], which are free again if that fails.
     ///
     /// @return their file offset
-    /// @hidden
     public long store(ByteBuffer bytes) throws BlockException {
         long clusters = geometry.clusters(bytes.remaining());
         long offset = allocate(clusters);
@@ -232,8 +225,6 @@ public final class Tables {
 
     /// Durably drops the L2 tables from an L1 index on, with at most one sync, and frees their clusters. The next
     /// commit writes the refcounts. No request may be in flight, and the tables before the index must be committed.
-    ///
-    /// @hidden
     public void dropFrom(int index) throws BlockException {
         boolean isStored = mayBeStoredFrom(index);
         long end = header.current().l1Entries() * geometry.l2Coverage();
@@ -250,8 +241,6 @@ public final class Tables {
 
     /// Whether the file may have an L2 table from an L1 index on, now or after a power cut. If not, [#dropFrom] neither
     /// writes nor syncs.
-    ///
-    /// @hidden
     public boolean mayBeStoredFrom(int index) {
         return commit.mayBeStoredFrom(index);
     }

@@ -7,8 +7,6 @@ import org.jspecify.annotations.Nullable;
 
 /// The rules that admit a child at a start, after a reconnect, and when it is added. [#of] is the only place that
 /// decides, and `docs/design/quorum.md` has the same rules as a table.
-///
-/// @hidden
 public enum Admission {
     /// A write-only COLO replica.
     REPLICA(Outcome.RESUME, _ -> false),

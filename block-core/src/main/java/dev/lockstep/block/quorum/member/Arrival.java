@@ -38,7 +38,6 @@ import org.jspecify.annotations.Nullable;
 /// @param reconnections the child's count when it was examined
 /// @param copy the place for the state beside it; null if there is none
 /// @param state what that file holds
-/// @hidden
 public record Arrival(
         Voter voter,
         ChildImage image,

@@ -25,8 +25,6 @@ import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// Opens, adds, removes and closes the children of a quorum. Thread-safe.
-///
-/// @hidden
 public final class Membership {
     public static final int CHILDREN_MAX = 32;
 

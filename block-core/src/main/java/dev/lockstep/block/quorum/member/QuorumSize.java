@@ -21,7 +21,6 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @param hasKeptSurplus whether a growth may have added old data. A format that has grown ahead uses that range
 ///     later, when the children may have been replaced.
-/// @hidden
 public record QuorumSize(ChildIo io, AtomicBoolean hasKeptSurplus) {
     private static final String OFFLINE = "cannot resize while a child is offline; reconnect or replace it first";
 

@@ -19,8 +19,6 @@ import org.jspecify.annotations.Nullable;
 ///
 /// The time-out begins when the outcome is certain. Storage that the request depends on is therefore never given up,
 /// and neither is any if all of it is slow. A participant that times out goes offline.
-///
-/// @hidden
 public final class Ballot<P extends Participant> {
     /// The request to run on one participant.
     @FunctionalInterface

@@ -8,7 +8,6 @@ import java.util.UUID;
 ///
 /// @param place its absolute path, or its name
 /// @param version has a time only while the image is not in use
-/// @hidden
 public record ChildImage(String place, FileVersion version) {
     /// Whether `found` is this image, modified or not. The place decides if either has no identity.
     public boolean isSame(ChildImage found) {

@@ -22,8 +22,6 @@ import java.util.function.UnaryOperator;
 import org.jspecify.annotations.Nullable;
 
 /// An image on this host, and its state file. Any thread may call it.
-///
-/// @hidden
 public final class LocalSite implements ImageSite {
     public static final String SUFFIX = ".quorum";
 

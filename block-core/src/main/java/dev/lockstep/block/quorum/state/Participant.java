@@ -14,8 +14,6 @@ import java.util.concurrent.atomic.AtomicInteger;
 import org.jspecify.annotations.Nullable;
 
 /// Storage that takes part in a [Ballot] and may hang: a child, or a copy of the state. Thread-safe.
-///
-/// @hidden
 public abstract class Participant {
     /// Storage whose file system has already timed out gets the time-out divided by this.
     static final int SUSPECT_DIVISOR = 10;

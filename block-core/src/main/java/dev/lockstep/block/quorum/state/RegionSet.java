@@ -13,8 +13,6 @@ import java.util.function.UnaryOperator;
 ///
 /// All operations of [RangeSet] are exact. Only [#widen] and [#shrink] add bytes that were not given, and they stay
 /// within the regions that the ranges touch. Not thread-safe.
-///
-/// @hidden
 public final class RegionSet extends RangeSet {
     /// The stored size of an exact range.
     public static final int RUN_BYTES = 2 * Long.BYTES;

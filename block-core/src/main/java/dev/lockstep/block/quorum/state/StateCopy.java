@@ -23,8 +23,6 @@ import org.jspecify.annotations.Nullable;
 
 /// One state file, as [StateLayout] divides it. It is allocated in advance, so that it can be updated on a full file
 /// system. One thread at a time does its I/O.
-///
-/// @hidden
 public final class StateCopy extends Participant {
     private static final int PAGE_BYTES = 4096;
 

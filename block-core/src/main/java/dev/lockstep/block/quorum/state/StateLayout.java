@@ -8,8 +8,6 @@ import dev.lockstep.block.graph.Gate;
 import java.nio.ByteBuffer;
 
 /// The parts of a state file: two slots for the record, and then the write-intent bitmap.
-///
-/// @hidden
 public final class StateLayout {
     /// The largest state file that an NBD server keeps. Its bitmap covers a disk of more than 400 TiB.
     public static final int FILE_BYTES_MAX = 16 << 20;

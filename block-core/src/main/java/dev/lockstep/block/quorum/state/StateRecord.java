@@ -30,8 +30,6 @@ import org.jspecify.annotations.Nullable;
 /// @param unsettled where children that have every acknowledged write may still differ
 /// @param excluded the [ChildImage#digest] of each of the latest images that were removed from the quorum, or rejected
 /// as strangers
-///
-/// @hidden
 public record StateRecord(
         UUID quorum,
         long sequence,

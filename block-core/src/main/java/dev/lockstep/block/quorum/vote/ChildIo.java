@@ -32,8 +32,6 @@ import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /// Sends requests to the children of a quorum, and reports and records their failures. Thread-safe.
-///
-/// @hidden
 public final class ChildIo {
     /// The log of all layers, under the name of the device.
     public static final Logger LOG = LoggerFactory.getLogger("dev.lockstep.block.quorum.QuorumDevice");

@@ -10,8 +10,6 @@ import java.nio.file.Path;
 import org.jspecify.annotations.Nullable;
 
 /// Opens one child of a quorum, at the start and again after a failure. One thread at a time opens or closes it.
-///
-/// @hidden
 public interface ChildSource {
     /// Returns the file name or the URI by which the operator knows the child.
     String name();

@@ -17,8 +17,6 @@ import org.jspecify.annotations.Nullable;
 
 /// Finds the right data in one range of the children, and repairs them. Reads, the resync, the recovery after a crash
 /// and a verification all use it. The caller holds the exclusive lock of the range.
-///
-/// @hidden
 public final class Comparison {
     /// What a comparison may do. It settles unsettled ranges in any quorum that may write.
     ///

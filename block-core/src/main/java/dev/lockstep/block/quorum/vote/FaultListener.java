@@ -3,8 +3,6 @@ package dev.lockstep.block.quorum.vote;
 import org.jspecify.annotations.Nullable;
 
 /// Receives the faults of a quorum's children, on the request's thread or in the background. It must not block.
-///
-/// @hidden
 @FunctionalInterface
 public interface FaultListener {
     /// The type of a request. A zero or a discard is a write.

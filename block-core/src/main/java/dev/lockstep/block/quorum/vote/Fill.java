@@ -10,8 +10,6 @@ import java.util.List;
 
 /// One pass that copies a child's missed ranges where the current children agree. It leaves the others to a
 /// [Comparison]. One thread at a time uses it.
-///
-/// @hidden
 public final class Fill {
     private final ChildIo io;
     private final Voter target;

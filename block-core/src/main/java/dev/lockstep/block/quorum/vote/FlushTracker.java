@@ -14,8 +14,6 @@ import org.jspecify.annotations.Nullable;
 
 /// Tracks each child's unflushed writes, and records them as missed if it may have lost them. Thread-safe, under the
 /// lock of the [Ledger].
-///
-/// @hidden
 public final class FlushTracker {
     private static final int UNFLUSHED_RUNS_MAX = 512;
 

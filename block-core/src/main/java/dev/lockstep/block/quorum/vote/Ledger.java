@@ -25,8 +25,6 @@ import java.util.function.UnaryOperator;
 ///
 /// - A child becomes current in a range only when the data is durable on it.
 /// - An estimate never takes a range from the last child that is current in it.
-///
-/// @hidden
 public final class Ledger {
     /// Beyond this stored size of all children's missed ranges, they are widened. The limits together fit into a
     /// record.

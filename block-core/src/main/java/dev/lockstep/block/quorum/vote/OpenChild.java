@@ -6,5 +6,4 @@ import dev.lockstep.block.graph.Gate;
 ///
 /// @param node its node name, for events
 /// @param gate the edge to it
-/// @hidden
 public record OpenChild(String node, Gate gate) {}

@@ -13,8 +13,6 @@ import java.util.stream.IntStream;
 import org.jspecify.annotations.Nullable;
 
 /// What some children have returned for one range. Closing it frees the buffers.
-///
-/// @hidden
 public final class Readings implements AutoCloseable {
     private static final ByteBuffer ZEROES = ByteBuffer.allocate(0);
 

@@ -7,7 +7,6 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @param votes whether reads ask all children, and not only the first
 /// @param writes whether the quorum may change its children and its state
-/// @hidden
 public record Settings(
         int threshold,
         boolean votes,

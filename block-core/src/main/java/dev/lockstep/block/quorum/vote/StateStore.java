@@ -35,8 +35,6 @@ import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// Keeps the [Ledger] and a write-intent bitmap in all state files. It does nothing until it is started. Thread-safe.
-///
-/// @hidden
 public final class StateStore {
     /// How far the disk can grow within the bitmap. After a crash, everything beyond counts as marked.
     private static final long GROWTH_BYTES = 1L << 40;

@@ -28,8 +28,6 @@ import java.util.concurrent.atomic.AtomicLong;
 import org.jspecify.annotations.Nullable;
 
 /// One child of a quorum, whether it is open or not.
-///
-/// @hidden
 public final class Voter extends Participant {
     private static final Duration LOG_INTERVAL = Duration.ofMinutes(1);
 

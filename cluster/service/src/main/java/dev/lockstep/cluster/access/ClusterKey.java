@@ -13,8 +13,6 @@ import javax.crypto.spec.SecretKeySpec;
 import org.jspecify.annotations.Nullable;
 
 /// The secret that all hosts of a cluster share. It is the pre-shared key of their TLS connections.
-///
-/// @hidden
 public final class ClusterKey {
     private static final int BYTES = 32;
     private static final int FINGERPRINT_BYTES = 4;

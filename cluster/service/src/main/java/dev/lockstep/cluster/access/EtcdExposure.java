@@ -7,8 +7,6 @@ import java.nio.file.Path;
 import java.util.Optional;
 
 /// Recognises an existing etcd that others on the network may be able to change.
-///
-/// @hidden
 public final class EtcdExposure {
     private EtcdExposure() {}
 

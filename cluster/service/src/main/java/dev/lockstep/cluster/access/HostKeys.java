@@ -10,8 +10,6 @@ import java.util.List;
 import java.util.Set;
 
 /// The keys of a running host. Its TLS connections follow changes of the key file. Thread-safe.
-///
-/// @hidden
 public final class HostKeys {
     /// The steps of a rotation that act outside the service, which may lack the permission for them.
     public interface Installer {

@@ -15,8 +15,6 @@ import org.jspecify.annotations.Nullable;
 ///
 /// It is derived from the cluster's key and its time of expiry. It is therefore stored nowhere, works before etcd has
 /// a quorum, and ends with a rotation of the key.
-///
-/// @hidden
 public final class JoinToken {
     private static final int SECRET_BYTES = 16;
     private static final Pattern TEXT = Pattern.compile("([0-9]{1,12})\\.(\\p{XDigit}{32})");

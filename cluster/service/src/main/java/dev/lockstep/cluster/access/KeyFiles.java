@@ -13,8 +13,6 @@ import org.jspecify.annotations.Nullable;
 /// @param address the host's IP address
 /// @param serviceGroup the group that may read the service's secrets; null for none
 /// @param etcdGroup the group that may read the key of etcd's member; null for none
-///
-/// @hidden
 public record KeyFiles(
         Path keyFile,
         @Nullable Path certificates,

@@ -15,8 +15,6 @@ import org.jspecify.annotations.Nullable;
 /// @param previous the fingerprint of the key that it replaces
 /// @param leftOut the hosts that have missed the last phase, and have not returned
 /// @param excluded the hosts that had been removed when the new key was generated, and so have never had it
-///
-/// @hidden
 public record KeyRecord(String key, String previous, Phase phase, List<String> leftOut, List<String> excluded) {
     public static final String KEY = Catalog.KEY_ROTATION;
 

@@ -16,8 +16,6 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @param current the key with which the host connects, and from which its certificates and tokens are derived
 /// @param other the next or the previous key, which it also accepts during a rotation; otherwise null
-///
-/// @hidden
 public record KeyRing(ClusterKey current, @Nullable ClusterKey other) implements PskSessions.Keys {
     /// The name of the file, beside the host's configuration.
     public static final String FILE = "cluster.psk";

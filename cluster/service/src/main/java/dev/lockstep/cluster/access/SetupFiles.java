@@ -15,8 +15,6 @@ import org.jspecify.annotations.Nullable;
 
 /// Creates the files of a host's set-up, and removes them again if the set-up fails. Each file appears whole or not
 /// at all, also after a power failure. [#undo] may run on a shutdown hook.
-///
-/// @hidden
 public final class SetupFiles {
     /// The files and directories that did not exist before, the newest first.
     private final Deque<Path> created = new ConcurrentLinkedDeque<>();

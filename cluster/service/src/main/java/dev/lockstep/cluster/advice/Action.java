@@ -4,8 +4,6 @@ import com.fasterxml.jackson.annotation.JsonEnumDefaultValue;
 import java.util.Locale;
 
 /// What an [Advice] tells the operator to do. Each comment names the objects that the advice has.
-///
-/// @hidden
 public enum Action {
     /// The cluster handles it by itself.
     WAIT,

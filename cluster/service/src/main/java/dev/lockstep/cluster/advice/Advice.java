@@ -12,7 +12,6 @@ import org.jspecify.annotations.Nullable;
 /// @param force whether the command needs `--force`
 /// @param losesData whether the action may lose data
 /// @param driveClass the class that an added drive needs; null if any will do
-/// @hidden
 public record Advice(
         Action action,
         @Nullable String host,

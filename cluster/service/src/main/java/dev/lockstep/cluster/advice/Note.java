@@ -11,7 +11,6 @@ import java.util.List;
 /// @param advice the alternatives in the order of the text, at least one. The next one applies if one is impossible,
 ///     or if the note outlasts it
 /// @param isNotice whether it needs no action now, so that `cluster status --wait` does not wait for its end
-/// @hidden
 public record Note(String statement, String remedy, List<Advice> advice, boolean isNotice) {
     public Note {
         advice = advice.isEmpty() ? List.of(Advice.OTHER) : List.copyOf(advice);

@@ -11,8 +11,6 @@ import java.util.List;
 import org.jspecify.annotations.Nullable;
 
 /// The command that schedules backups, and the calls with which the hosts share a [Destination].
-///
-/// @hidden
 public final class BackupCalls {
     public record SetSchedule(
             @Argument("What is backed up, when, and what is kept.")

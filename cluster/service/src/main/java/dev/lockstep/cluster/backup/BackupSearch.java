@@ -31,8 +31,6 @@ import org.jspecify.annotations.Nullable;
 /// @param disk the name of the disk in the backup; null if it is the volume's, or the only one
 /// @param origin the ID of the cluster whose backups are wanted; null to choose
 /// @param at null for the newest backup
-///
-/// @hidden
 public record BackupSearch(
         ClusterStatus cluster,
         Target subject,

@@ -39,8 +39,6 @@ import java.util.stream.Collectors;
 
 /// The backup schedules on one host: their commands, their runs, and the removal of what a schedule leaves.
 /// Thread-safe.
-///
-/// @hidden
 public final class BackupService implements AutoCloseable {
     private static final int PARALLEL_RUNS = 2;
     private static final long RATE_MIN = 1 << 20;

@@ -41,8 +41,6 @@ import org.jspecify.annotations.Nullable;
 /// keeps other clients and guests away, and becomes the operator's when the restore has succeeded.
 ///
 /// A volume records its backup before its creation ends. A repeated restore keeps it, and adds what is missing.
-///
-/// @hidden
 public final class ClusterRestore {
     private final ClusterClient client;
     private final Network network;

@@ -23,8 +23,6 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @param repo an absolute path, or `s3://BUCKET/PREFIX`
 /// @param key the contents of the key file in Base64; null if the backups are not encrypted
-///
-/// @hidden
 public record Destination(
         String repo, @Nullable S3Settings s3, @Nullable String key) {
     public Destination {

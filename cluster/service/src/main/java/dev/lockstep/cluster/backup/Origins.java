@@ -12,8 +12,6 @@ import org.jspecify.annotations.Nullable;
 /// Determines which cluster has written each backup of some repositories. Immutable.
 ///
 /// A backup of 0.2.0-beta4 names no cluster, but a later one of its volume may, or the volume may still exist.
-///
-/// @hidden
 public final class Origins {
     /// The origin of a backup that cannot be attributed to a cluster.
     public static final String UNKNOWN = "unknown";

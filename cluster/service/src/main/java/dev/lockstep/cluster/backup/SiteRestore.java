@@ -41,8 +41,6 @@ import org.jspecify.annotations.Nullable;
 /// Restores all guests and volumes of a location, each with a [ClusterRestore]. An instance runs once.
 ///
 /// The restores share one connection, whose commands run in turn, so each new volume counts for the next placement.
-///
-/// @hidden
 public final class SiteRestore {
     private static final int PARALLEL_RESTORES = 4;
 

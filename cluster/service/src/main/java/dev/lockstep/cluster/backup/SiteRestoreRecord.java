@@ -21,8 +21,6 @@ import java.util.UUID;
 
 /// What the [SiteRestore] of one location has yet to restore. The catalog keeps it for the status, and no restore
 /// reads it. This is a stored format.
-///
-/// @hidden
 public record SiteRestoreRecord(
         @Argument("The location of the backups.") String location,
 

@@ -23,7 +23,6 @@ import org.jspecify.annotations.Nullable;
 /// @param excluded the [labels][Item#label] of the repositories to leave out
 /// @param at accepts the backups that are old enough; null for the newest, or the one that has been restored already
 /// @param origin the ID of the cluster whose backups are wanted; null if there must be only one
-/// @hidden
 public record SiteSelection(
         Location location,
         List<String> excluded,

@@ -7,8 +7,6 @@ import org.jspecify.annotations.Nullable;
 /// The source ID of a cluster's backup: its snapshot's ID, followed by a label if a requested freeze has failed.
 ///
 /// Earlier releases reject a manifest with a new field, but can list and restore a backup with any source ID.
-///
-/// @hidden
 public final class SourceIds {
     private static final String UNFROZEN = "/crash-consistent";
 

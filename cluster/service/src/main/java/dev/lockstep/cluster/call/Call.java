@@ -17,7 +17,6 @@ import org.jspecify.annotations.Nullable;
 /// @param result a type that [RecordJson] converts; [Nothing] if there is none
 /// @param timeout how long a caller waits for the result
 /// @param feature what a host needs to know the command; null if every release does
-/// @hidden
 public record Call<A extends Record, R>(
         String name,
         String summary,

@@ -11,8 +11,6 @@ import tools.jackson.databind.JsonNode;
 import tools.jackson.databind.node.ObjectNode;
 
 /// A connection to a host's monitor or control socket. Thread-safe.
-///
-/// @hidden
 @FunctionalInterface
 public interface Connection extends AutoCloseable {
     /// Returns a connection over a client, which it closes.

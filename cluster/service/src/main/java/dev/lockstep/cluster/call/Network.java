@@ -11,8 +11,6 @@ import java.io.IOException;
 import java.time.Duration;
 
 /// The connections that a host or a command opens.
-///
-/// @hidden
 public interface Network {
     /// Connects to a monitor or a control socket.
     Connection connect(Address monitor, Duration timeout) throws IOException, InterruptedException;

@@ -27,7 +27,6 @@ import org.slf4j.LoggerFactory;
 ///
 /// @param self this host's name
 /// @param local this host's monitor, for which closing has no effect
-/// @hidden
 public record Peers(String self, CatalogStore store, Connection local, Network network) {
     /// The time-out for a host without a lease, which probably does not respond.
     private static final Duration OFFLINE_TIMEOUT = Duration.ofSeconds(2);

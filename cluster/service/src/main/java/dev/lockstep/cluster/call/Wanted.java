@@ -6,8 +6,6 @@ import org.jspecify.annotations.Nullable;
 
 /// Is asked before a command's first step that discards data. The checks before it can take minutes, and an operator
 /// who has interrupted the command relies on the data from then on.
-///
-/// @hidden
 public interface Wanted {
     /// Fails if the command has been interrupted. It does not block.
     void require() throws IOException;

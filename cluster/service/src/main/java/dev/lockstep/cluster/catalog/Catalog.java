@@ -23,8 +23,6 @@ import org.slf4j.LoggerFactory;
 import tools.jackson.databind.JsonNode;
 
 /// An immutable snapshot of the cluster's intent: its settings, hosts and volumes, and the keys of other packages.
-///
-/// @hidden
 public final class Catalog {
     /// The catalog of an etcd without a cluster.
     public static final Catalog EMPTY = new Catalog();

@@ -7,8 +7,6 @@ import java.util.Optional;
 import java.util.TreeMap;
 
 /// Changes to the catalog that are stored together or not at all. Not thread-safe.
-///
-/// @hidden
 public final class CatalogEdit {
     /// The most keys in one edit. By default etcd allows 128 operations in a transaction.
     public static final int KEYS_MAX = 100;

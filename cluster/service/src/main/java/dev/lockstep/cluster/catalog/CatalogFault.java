@@ -5,8 +5,6 @@ import dev.lockstep.runtime.Loop;
 import java.io.IOException;
 
 /// The catalog cannot be read or changed, for a cause that has advice.
-///
-/// @hidden
 public final class CatalogFault extends IOException {
     private static final long serialVersionUID = 1;
 

@@ -38,8 +38,6 @@ import tools.jackson.databind.node.ObjectNode;
 ///
 /// The view never goes back to an older catalog. If etcd has lost data, the view keeps the newer catalog and has a
 /// fault, and all changes are rejected until [#restore] is called.
-///
-/// @hidden
 public final class CatalogStore implements AutoCloseable {
     /// Decides on a change. It may be called several times, each time with a newer view, and must not block.
     @FunctionalInterface

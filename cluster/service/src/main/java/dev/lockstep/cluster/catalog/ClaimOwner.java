@@ -3,8 +3,6 @@ package dev.lockstep.cluster.catalog;
 import java.util.Locale;
 
 /// The party that has made a `VolumeClaim`, and that ends it.
-///
-/// @hidden
 public enum ClaimOwner {
     /// Uses `volume mount` or `volume map`.
     OPERATOR,

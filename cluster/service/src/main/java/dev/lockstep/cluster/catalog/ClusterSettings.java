@@ -9,8 +9,6 @@ import java.util.UUID;
 /// @param id derived from the key that the cluster was founded with, and that a new host must have
 /// @param replaceAfterSeconds how long a host or a replica may be unavailable before it is replaced
 /// @param rebuildsPerHost how many copies one host may send or receive at a time
-///
-/// @hidden
 public record ClusterSettings(String id, long replaceAfterSeconds, int rebuildsPerHost) {
     public static final Duration REPLACE_AFTER_DEFAULT = Duration.ofMinutes(10);
     public static final int REBUILDS_PER_HOST_DEFAULT = 2;

@@ -15,8 +15,6 @@ import org.jspecify.annotations.Nullable;
 /// @param memberships the membership records in etcd, by ID
 /// @param scrubs the scrub records in etcd, by the ID of the membership record
 /// @param faultNote why the view may be out of date, so that nothing may be changed; null if it is current
-///
-/// @hidden
 public record ClusterView(
         Catalog catalog,
         Map<String, Presence> online,

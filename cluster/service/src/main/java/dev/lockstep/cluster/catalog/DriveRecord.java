@@ -13,7 +13,6 @@ import java.util.Optional;
 /// @param path absolute; empty for a first drive that has no record
 /// @param driveClass such as `ssd`; empty for none
 /// @param removing whether its replicas are leaving it. Its host deletes the record when none is left
-/// @hidden
 public record DriveRecord(String id, String host, String path, String driveClass, boolean removing) {
     /// The ID of the directory that `--pool` names.
     public static final String FIRST = "pool";

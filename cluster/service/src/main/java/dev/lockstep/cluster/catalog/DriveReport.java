@@ -10,7 +10,6 @@ import org.jspecify.annotations.Nullable;
 /// @param freeBytes exact in a host's report. In a [Presence] it is within about 10 %, and 0 if the drive can take no
 ///     new replicas
 /// @param fault the cause and the remedy; null if the state [State#isUsable]
-/// @hidden
 public record DriveReport(
         String path,
         State state,

@@ -8,7 +8,6 @@ import java.util.Optional;
 ///
 /// @param from the ID of the replica's drive when the request was made; empty for a replica that had none
 /// @param to the ID of the target
-/// @hidden
 public record DriveRequest(String from, String to, Cause cause) {
     public static final String PREFIX = "drive-requests/";
 

@@ -6,8 +6,6 @@ import java.util.List;
 import java.util.Optional;
 
 /// A feature that hosts of earlier releases lack, with the first catalog format whose hosts have it.
-///
-/// @hidden
 public enum Feature {
     VOLUME_IDS("telling volumes of the same name apart", 2),
     GUEST_STATE("replicating a guest's firmware state", 2),

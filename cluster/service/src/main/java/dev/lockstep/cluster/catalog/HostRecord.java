@@ -13,8 +13,6 @@ import java.util.Objects;
 /// @param monitor the address of its monitor, for the other hosts
 /// @param capacityBytes the limit for the sum of its replicas' sizes; 0 for none, in which case a new replica must
 ///     fit into the free space of the pool
-///
-/// @hidden
 public record HostRecord(String name, String zone, String listen, String monitor, long capacityBytes, Mode mode) {
     /// The capacity that marks a witness. No replica fits into it, so hosts of every release place none there.
     public static final long WITNESS_CAPACITY = 1;

@@ -8,8 +8,6 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @param release the version of Lockstep; null for a release that does not publish it
 /// @param format the newest catalog format that the host supports. It rises with each release that adds a [Feature]
-///
-/// @hidden
 public record HostVersion(@Nullable String release, int format) {
     public static final HostVersion CURRENT = new HostVersion(BuildVersion.VERSION, 4);
 

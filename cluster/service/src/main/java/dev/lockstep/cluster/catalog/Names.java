@@ -7,8 +7,6 @@ import java.util.Optional;
 import java.util.regex.Pattern;
 
 /// The rules for names that users choose. A valid name is safe in a path, an etcd key and a URI.
-///
-/// @hidden
 public final class Names {
     /// The length of the longest name of a volume, a snapshot or a zone.
     public static final int LABEL_CHARS_MAX = 63;

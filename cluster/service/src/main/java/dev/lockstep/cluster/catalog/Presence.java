@@ -14,8 +14,6 @@ import org.jspecify.annotations.Nullable;
 /// @param newerCatalog a version above etcd's if etcd lacks changes that the host has seen; otherwise 0
 /// @param version null if the host's release does not publish it
 /// @param drives by ID; empty if the host's release does not publish them
-///
-/// @hidden
 public record Presence(
         long freeBytes,
         @Nullable String poolFault,

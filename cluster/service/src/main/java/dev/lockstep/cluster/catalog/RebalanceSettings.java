@@ -7,8 +7,6 @@ import org.jspecify.annotations.Nullable;
 /// Whether and when replicas are rebalanced. It has a key of its own, which hosts of format 1 preserve.
 ///
 /// @param afterSeconds how long no host may have changed, and no rebuild have run, before a replica moves
-///
-/// @hidden
 public record RebalanceSettings(boolean enabled, long afterSeconds) {
     /// The key, relative to the catalog.
     public static final String KEY = "rebalance";

@@ -5,8 +5,6 @@ import dev.lockstep.block.filter.throttle.Rate;
 /// How fast replicas are rebuilt. It has a key of its own, which hosts of format 1 preserve.
 ///
 /// @param bytesPerSecond the rate at which a host copies whole replicas to other hosts, all together; 0 for no limit
-///
-/// @hidden
 public record RebuildSettings(long bytesPerSecond) {
     /// The key, relative to the catalog.
     public static final String KEY = "rebuild";

@@ -14,8 +14,6 @@ import tools.jackson.databind.json.JsonMapper;
 import tools.jackson.databind.node.ObjectNode;
 
 /// Converts records to JSON and back. Unknown members are ignored, so that hosts can be upgraded one by one.
-///
-/// @hidden
 public final class RecordJson {
     private static final JsonMapper MAPPER = JsonMapper.builder()
             .disable(DeserializationFeature.FAIL_ON_NULL_FOR_PRIMITIVES)

@@ -12,7 +12,6 @@ import org.jspecify.annotations.Nullable;
 /// @param moving whether its host is moving it to another drive, or has yet to complete the copy on this one
 /// @param previous during a rebuild, the drive whose copy was in sync when the replica left it; otherwise empty
 /// @param mirror null unless the replica is being copied to another drive
-/// @hidden
 public record ReplicaDrive(
         String drive,
         boolean moving,

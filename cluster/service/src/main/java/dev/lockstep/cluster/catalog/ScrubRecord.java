@@ -17,8 +17,6 @@ import tools.jackson.databind.node.ObjectNode;
 /// catalog, so that a change costs the other hosts no write to their pools.
 ///
 /// @param completedMs when the last comparison ended, since the epoch; 0 if there has been none
-///
-/// @hidden
 public record ScrubRecord(long completedMs, Pass last, Pass current) {
     public static final ScrubRecord NONE = new ScrubRecord(0, Pass.NEW, Pass.NEW);
 

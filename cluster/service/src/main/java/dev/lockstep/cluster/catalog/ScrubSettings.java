@@ -6,8 +6,6 @@ import java.time.Duration;
 ///
 /// @param intervalSeconds the time from the end of a volume's scrub to the start of its next; 0 for no scrubbing
 /// @param bytesPerSecond the rate at which a host scrubs the volumes of which it is the primary, all together
-///
-/// @hidden
 public record ScrubSettings(long intervalSeconds, long bytesPerSecond) {
     /// The key, relative to the catalog.
     public static final String KEY = "scrub";

@@ -8,8 +8,6 @@ import java.util.TreeMap;
 import java.util.TreeSet;
 
 /// Makes immutable copies in the order of their keys. Those of [Set#copyOf] have another order in each JVM.
-///
-/// @hidden
 public final class Sorted {
     private Sorted() {}
 

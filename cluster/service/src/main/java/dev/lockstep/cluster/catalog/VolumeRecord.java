@@ -20,8 +20,6 @@ import org.jspecify.annotations.Nullable;
 /// @param origin how the volume is being created; null once it is complete
 /// @param membershipId the ID of its membership record; null until the first primary has been promoted
 /// @param sha256 the digest of a read-only volume's content, in hexadecimal; null for a writable volume
-///
-/// @hidden
 public record VolumeRecord(
         String name,
         String id,

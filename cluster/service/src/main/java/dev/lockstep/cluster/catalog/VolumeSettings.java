@@ -17,8 +17,6 @@ import org.jspecify.annotations.Nullable;
 /// @param movedTo the hosts that `volume move` has named as the target. Rebalancing leaves their replicas
 /// @param driveClass the class of the drives that store its replicas; empty for any drive
 /// @param restored null unless a restore has written it
-///
-/// @hidden
 public record VolumeSettings(
         long iops,
         long bytesPerSecond,

@@ -12,8 +12,6 @@ import org.jspecify.annotations.Nullable;
 
 /// The commands on claims, and the calls between the services and the mount servers. A mount server keeps running
 /// through upgrades of its host's service, so the internal calls must stay compatible too.
-///
-/// @hidden
 public final class ClaimCalls {
     public record Claim(
             @Argument("The volume's name.") String name,

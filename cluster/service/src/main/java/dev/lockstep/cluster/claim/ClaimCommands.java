@@ -25,8 +25,6 @@ import java.util.function.Predicate;
 import java.util.stream.Stream;
 
 /// The commands that claim and release volumes. Each can be repeated, and runs on any host.
-///
-/// @hidden
 public record ClaimCommands(LocalHost host, Obstacles obstacles) {
     private static final Duration FENCE_TIMEOUT = Duration.ofSeconds(60);
     private static final Duration RELEASE_TIMEOUT = Duration.ofSeconds(10);

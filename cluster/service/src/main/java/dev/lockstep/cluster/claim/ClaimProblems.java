@@ -18,8 +18,6 @@ import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// Finds the claims that have no working device, for the cluster's status.
-///
-/// @hidden
 public final class ClaimProblems {
     private ClaimProblems() {}
 

@@ -30,8 +30,6 @@ import java.util.TreeMap;
 
 /// One host's part in the claims. It fences the volumes of which it is the primary, supervises those that it holds,
 /// and disables its devices of those that it has lost. Thread-safe.
-///
-/// @hidden
 public final class ClaimService implements AutoCloseable {
     /// A promotion does not wake the loop.
     private static final Duration INTERVAL = Duration.ofSeconds(1);

@@ -41,8 +41,6 @@ import org.slf4j.LoggerFactory;
 /// Requests wait without a limit for the service, for a primary and for space. Before a new connection carries any,
 /// the service confirms the claim and the volume's history, and unflushed writes that may be lost are read back. If
 /// the kernel's caches may no longer match the volume, all requests fail from then on.
-///
-/// @hidden
 public final class ClaimedDisk implements BlockDevice, Resizable {
     public static final String REVOKED = "the volume was taken from this host";
     static final String WRITES_LOST = "the volume has lost writes";

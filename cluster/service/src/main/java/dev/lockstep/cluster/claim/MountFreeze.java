@@ -14,8 +14,6 @@ import java.util.TreeSet;
 import org.jspecify.annotations.Nullable;
 
 /// The frozen file systems of some mounted volumes. Each holder also thaws its own after 20 s. One thread uses it.
-///
-/// @hidden
 public final class MountFreeze implements Frozen {
     private final Peers peers;
     private final List<VolumeClaim> frozen = new ArrayList<>();

@@ -11,8 +11,6 @@ import java.nio.file.Path;
 import java.util.Optional;
 
 /// The way from a host's service to its mount server.
-///
-/// @hidden
 public interface MountServerLink {
     /// The name of the socket on which the mount server accepts the service.
     String SOCKET = "service.mon";

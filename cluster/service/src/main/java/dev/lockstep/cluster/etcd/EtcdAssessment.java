@@ -15,8 +15,6 @@ import java.util.stream.Collectors;
 import org.jspecify.annotations.Nullable;
 
 /// Derives etcd's health from what its members have reported, and decides whether it can spare a host. It does no I/O.
-///
-/// @hidden
 public final class EtcdAssessment {
     private static final int REDUNDANT_MEMBERS = 3;
     private static final int QUOTA_WARNING_PERCENT = 80;

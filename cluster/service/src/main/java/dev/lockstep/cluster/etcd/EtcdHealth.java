@@ -16,8 +16,6 @@ import org.jspecify.annotations.Nullable;
 /// @param warnings what else needs attention, each with its remedy
 /// @param summary one line that describes the members and the database. It states if a single member is all that
 ///     etcd has, which is not a warning
-///
-/// @hidden
 public record EtcdHealth(
         boolean writable,
         int spareMembers,

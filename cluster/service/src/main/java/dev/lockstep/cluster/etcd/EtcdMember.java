@@ -9,8 +9,6 @@ import java.util.Locale;
 /// @param host its IP address
 /// @param port its port for clients; the port for peers is the next one
 /// @param state `new` if it has never started, `online` or `offline`
-///
-/// @hidden
 public record EtcdMember(String id, String host, int port, State state) {
     /// The name of the directory of that etcd's certificates and settings. A host that takes its certificates from
     /// another directory uses an existing etcd, whose members Lockstep does not change.

@@ -34,8 +34,6 @@ import tools.jackson.databind.node.ObjectNode;
 ///
 /// A change keeps etcd's majority. etcd rejects a removal that would lose it, and a member is added only to an even
 /// number of members, whose majority it does not raise. A change that is interrupted is completed by repeating it.
-///
-/// @hidden
 public final class EtcdMembers {
     /// The catalog's key for the members' addresses, as a value of `--etcd`. The commands that change them write it.
     private static final String KEY = "etcd";

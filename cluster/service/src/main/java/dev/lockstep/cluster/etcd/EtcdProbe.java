@@ -27,8 +27,6 @@ import tools.jackson.databind.JsonNode;
 /// It contacts only the addresses that this host uses anyway. Those that an existing etcd advertises may be behind a
 /// proxy or in another network, so a member without such an address counts as online while it has a link to one that
 /// responds.
-///
-/// @hidden
 public final class EtcdProbe {
     private static final Duration TIMEOUT = Duration.ofSeconds(2);
 

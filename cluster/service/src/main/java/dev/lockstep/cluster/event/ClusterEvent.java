@@ -16,8 +16,6 @@ import org.jspecify.annotations.Nullable;
 /// @param hosts the hosts that it concerns
 /// @param volumes the volumes that it concerns
 /// @param guest the guest that it concerns; null if there is none
-///
-/// @hidden
 public record ClusterEvent(
         long timeMs,
         String kind,

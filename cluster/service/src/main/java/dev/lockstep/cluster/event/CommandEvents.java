@@ -14,8 +14,6 @@ import java.util.stream.Stream;
 import tools.jackson.databind.JsonNode;
 
 /// Records the commands that change the cluster.
-///
-/// @hidden
 public final class CommandEvents {
     /// The commands that are internal, change nothing, or are repeated until their work is complete.
     private static final Pattern UNRECORDED = Pattern.compile("(x|query)-.*|.*-(status|list)"

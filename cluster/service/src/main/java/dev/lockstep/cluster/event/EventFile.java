@@ -15,8 +15,6 @@ import java.util.List;
 import java.util.stream.Collectors;
 
 /// A file with one event a line, as JSON. Its methods block on the disk.
-///
-/// @hidden
 public record EventFile(Path path, Disk disk) {
     /// Runs the operations on the file, and may stop waiting for one that hangs.
     public interface Disk {

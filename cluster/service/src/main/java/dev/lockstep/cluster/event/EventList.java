@@ -12,8 +12,6 @@ import java.util.Map;
 /// @param events oldest first
 /// @param truncated whether the limit has left out older events
 /// @param notes why events may be missing, such as a host that does not respond
-///
-/// @hidden
 public record EventList(List<ClusterEvent> events, boolean truncated, List<String> notes) {
     /// How long after an event the same one of other volumes or hosts joins it.
     private static final long GROUP_MS = 10_000;

@@ -22,8 +22,6 @@ import org.jspecify.annotations.Nullable;
 ///
 /// They are kept in memory and copied to a file in the background, so a disk that is full, missing or hung delays no
 /// caller, and loses no event while the service runs.
-///
-/// @hidden
 public final class EventLog implements AutoCloseable {
     /// The size of the events that are kept, which is about 20,000 of them. The file grows to twice that.
     static final int CHARS_MAX = 4 << 20;

@@ -15,8 +15,6 @@ import java.util.function.Consumer;
 
 /// Derives events from the changes of a host's view, without I/O. Each is recorded by one host: that of a volume by its
 /// primary, and that of a host by the planner.
-///
-/// @hidden
 public final class ViewEvents {
     private ViewEvents() {}
 

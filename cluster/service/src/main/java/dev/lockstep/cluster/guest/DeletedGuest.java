@@ -13,7 +13,6 @@ import java.util.Set;
 ///
 /// @param volumes the volumes that it wrote to
 /// @param hosts the hosts whose libvirt may still have the domain
-/// @hidden
 public record DeletedGuest(String name, String uuid, Set<String> volumes, Set<String> hosts) {
     private static final String PREFIX = "deleted-guests/";
 

@@ -18,8 +18,6 @@ import java.util.stream.Collectors;
 import java.util.stream.IntStream;
 
 /// Finds the guests that cannot leave their host, and restarts one elsewhere on request. Thread-safe.
-///
-/// @hidden
 public record Evacuation(GuestCatalog catalog) {
     public record Source(@Argument("The host's name.") String host) {}
 

@@ -24,8 +24,6 @@ import java.util.function.Consumer;
 /// @param restartCause why the guest was last restarted, since it was last stopped; empty if it was not
 /// @param histories each volume's history when the host's service stopped or a forced recovery began, until that
 ///     host has found that no writes were lost meanwhile
-///
-/// @hidden
 public record Guest(
         Definition definition,
         Request request,

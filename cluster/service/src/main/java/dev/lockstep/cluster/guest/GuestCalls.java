@@ -13,8 +13,6 @@ import org.jspecify.annotations.Nullable;
 import tools.jackson.databind.JsonNode;
 
 /// The commands for guests.
-///
-/// @hidden
 public final class GuestCalls {
     static final String NAME = "The name of the libvirt domain.";
     static final String TIMEOUT = "How many seconds to wait for the result; 0 returns once the request is stored.";

@@ -21,8 +21,6 @@ import java.util.stream.Collectors;
 import org.jspecify.annotations.Nullable;
 
 /// Reads and writes the keys `guests/NAME`, `guest-state/NAME` and `guest-volumes/VOLUME`. Thread-safe.
-///
-/// @hidden
 public final class GuestCatalog {
     /// The value of `guests/NAME`.
     ///

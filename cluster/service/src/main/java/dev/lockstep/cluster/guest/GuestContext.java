@@ -12,8 +12,6 @@ import java.util.Set;
 /// @param yields whether it shares its host with such a guest, and is the one that moves
 /// @param missingReplicas for each host, how many of the guest's volumes have no replica in sync there. On the
 ///     guest's own host, a replica counts even if it is not in sync. An absent host lacks none
-///
-/// @hidden
 public record GuestContext(
         Storage storage,
         Shutdown shutdown,

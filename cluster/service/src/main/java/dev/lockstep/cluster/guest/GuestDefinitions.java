@@ -20,7 +20,6 @@ import java.util.Optional;
 ///
 /// @param self the name of this host
 /// @param socket the NBD socket of the cluster
-/// @hidden
 public record GuestDefinitions(GuestCatalog catalog, String self, Path socket) {
     /// How many seconds a new guest's host may be offline before the guest is restarted elsewhere.
     public static final int RESTART_AFTER_DEFAULT = 30;
@@ -30,7 +29,6 @@ public record GuestDefinitions(GuestCatalog catalog, String self, Path socket) {
     /// @param volumes all volumes that hold the guest's state, ordered by name
     /// @param localDisks the writable disks outside the cluster, such as `vdb`, whose data the volumes lack
     /// @param stopped whether it is off, and no start is requested
-    /// @hidden
     public record Stored(
             String name,
             String uuid,

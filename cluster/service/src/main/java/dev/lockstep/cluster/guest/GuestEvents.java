@@ -9,8 +9,6 @@ import java.util.List;
 import java.util.Optional;
 
 /// Derives the events of guests from the changes of their records, without I/O. The guest's host records them.
-///
-/// @hidden
 public final class GuestEvents {
     private GuestEvents() {}
 

@@ -14,7 +14,6 @@ import java.util.List;
 /// left stopped, and loses its saved memory and its host's copy of the firmware state, which would not match.
 ///
 /// @param self the name of this host
-/// @hidden
 public record GuestHandover(GuestCatalog catalog, String self) {
     private static final Duration TIMEOUT = Duration.ofSeconds(60);
 

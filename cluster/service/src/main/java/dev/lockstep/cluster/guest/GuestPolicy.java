@@ -10,7 +10,6 @@ import org.jspecify.annotations.Nullable;
 /// @param startDelaySeconds how long the guest runs before later guests start
 /// @param apartFrom the guests that should run on other hosts, sorted. Each of them names this guest too
 /// @param hosts the only hosts on which it may run, sorted; empty for all. A removed host stays in the list
-/// @hidden
 public record GuestPolicy(int startOrder, int startDelaySeconds, List<String> apartFrom, List<String> hosts) {
     public static final String PREFIX = "guest-policies/";
     public static final GuestPolicy DEFAULT = new GuestPolicy(0, 0, List.of(), List.of());

@@ -25,8 +25,6 @@ import java.util.stream.Collectors;
 import java.util.stream.Stream;
 
 /// All guests of one view with their policies, and what follows from them for each guest. Immutable.
-///
-/// @hidden
 public final class GuestRoster {
     private final ClusterView view;
     private final Map<String, Guest> guests = new HashMap<>();

@@ -21,8 +21,6 @@ import java.util.function.Predicate;
 /// A guest that needs another host is a [Vacancy]. All hosts compute the same order of candidates, and each
 /// waits longer than the one before it. A candidate without a working libvirt therefore only delays the next
 /// one.
-///
-/// @hidden
 public final class GuestRules {
     /// The delay between two candidates.
     static final Duration CANDIDATE_STEP = Duration.ofSeconds(2);

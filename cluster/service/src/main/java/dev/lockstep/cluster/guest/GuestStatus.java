@@ -26,7 +26,6 @@ import org.jspecify.annotations.Nullable;
 /// @param restartCause why it was last restarted, since it was last stopped; null if it was not
 /// @param policy what `guest set` has stored; null from a host of 0.2.0-beta3
 /// @param notes what needs attention, one message each
-/// @hidden
 @SuppressWarnings("InvalidParam") // The comment names a value.
 public record GuestStatus(
         String name,

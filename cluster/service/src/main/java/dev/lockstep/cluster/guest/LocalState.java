@@ -21,8 +21,6 @@ import java.util.Optional;
 ///     state of its TPM from there yet
 /// @param notes further messages for the status
 /// @param remedies the remedy of each of `notes`. Hosts of release 0.2.0-beta4 store none
-///
-/// @hidden
 public record LocalState(
         String host,
         boolean applied,

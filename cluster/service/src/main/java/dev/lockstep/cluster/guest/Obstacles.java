@@ -23,8 +23,6 @@ import org.jspecify.annotations.Nullable;
 /// @param hosts the other hosts that must not take the guest, each with a sentence that gives the reason
 /// @param misplaced whether its own host is outside its limit, or a witness
 /// @param notes the messages for the guest's status
-///
-/// @hidden
 public record Obstacles(Map<String, String> hosts, boolean misplaced, List<Note> notes) {
     /// The remedies of the notes that end with the instance. Its host removes them only after the stop is recorded.
     private static final Set<Action> INSTANCE_REMEDIES =

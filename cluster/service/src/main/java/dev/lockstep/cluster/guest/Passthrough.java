@@ -20,8 +20,6 @@ import java.util.stream.Stream;
 ///
 /// @param host the host that has the devices
 /// @param models the [Libvirt#pciModel] of each of the [#devices]; empty if it is not known
-///
-/// @hidden
 public record Passthrough(String host, Map<String, String> models) {
     public static final String PREFIX = "guest-devices/";
     private static final String PCI = "the PCI device ";

@@ -14,8 +14,6 @@ import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// Checks and applies the change of a [GuestPolicy] that `guest-set` requests.
-///
-/// @hidden
 public final class PolicyChange {
     private static final int ORDER_MAX = 9999;
     private static final int DELAY_MAX = 3600;

@@ -15,8 +15,6 @@ import java.util.Optional;
 ///     do not update it
 /// @param errors for each of its own guests whose definition or firmware state it cannot store, the cause
 /// @param kept its `Libvirt.keptDefinitions`. Hosts of release 0.2.0-beta4 do not update it
-///
-/// @hidden
 public record Readiness(
         boolean libvirt,
         Map<String, List<String>> lacks,

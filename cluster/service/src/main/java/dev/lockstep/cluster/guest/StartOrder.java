@@ -15,8 +15,6 @@ import tools.jackson.databind.JsonNode;
 /// Decides whether the guests that start before a guest have run long enough. Thread-safe.
 ///
 /// It asks their hosts, because after a power failure a record shows a running guest until its host has noticed.
-///
-/// @hidden
 public final class StartOrder {
     /// How long a guest that does not start holds up the later ones.
     static final Duration WAIT_MAX = Duration.ofMinutes(5);

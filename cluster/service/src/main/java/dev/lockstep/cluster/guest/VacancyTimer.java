@@ -4,8 +4,6 @@ import java.time.Duration;
 import java.util.Optional;
 
 /// Measures how long one host has observed the same [GuestRules#vacancy] of a guest. One thread uses it.
-///
-/// @hidden
 public final class VacancyTimer {
     private record Observed(GuestRules.Vacancy vacancy, String host) {}
 

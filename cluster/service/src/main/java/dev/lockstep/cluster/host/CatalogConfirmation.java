@@ -15,8 +15,6 @@ import java.util.Map;
 
 /// Keeps a host without a saved catalog from continuing the one in etcd, until another host has confirmed it. Such a
 /// host cannot notice by itself that etcd has been restored from a snapshot. Thread-safe.
-///
-/// @hidden
 public final class CatalogConfirmation {
     private final LocalHost host;
     private volatile boolean confirmed;

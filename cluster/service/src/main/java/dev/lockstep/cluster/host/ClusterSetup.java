@@ -24,8 +24,6 @@ import java.util.Optional;
 import java.util.TreeMap;
 
 /// Prepares a host for its first start, and decides whether a host may join.
-///
-/// @hidden
 public final class ClusterSetup {
     private ClusterSetup() {}
 

@@ -34,8 +34,6 @@ import org.slf4j.LoggerFactory;
 /// keeps a copy of the catalog. Thread-safe.
 ///
 /// No replica on it is used before that copy has been read, because it may be newer than the catalog in etcd.
-///
-/// @hidden
 public final class Drive {
     private static final Duration INTERVAL = Duration.ofSeconds(1);
     private static final Duration PROBE_INTERVAL = Duration.ofSeconds(10);

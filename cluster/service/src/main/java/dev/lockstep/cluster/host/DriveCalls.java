@@ -7,8 +7,6 @@ import dev.lockstep.control.command.Argument;
 import org.jspecify.annotations.Nullable;
 
 /// The operator's commands for drives. Any host accepts them, and passes them on to the drive's host.
-///
-/// @hidden
 public final class DriveCalls {
     public record Add(
             @Argument("The host's name; by default, this host.") @Nullable

@@ -16,8 +16,6 @@ import java.util.Optional;
 import java.util.function.Predicate;
 
 /// Applies the [Placement] to this host's drives, and records the drive of a new replica.
-///
-/// @hidden
 public record DriveChoice(LocalHost host) {
     /// Returns the drive on which a replica starts. For one that does not exist yet, it records a drive first.
     ///

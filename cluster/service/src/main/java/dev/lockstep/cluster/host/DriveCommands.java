@@ -29,8 +29,6 @@ import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// The commands that change this host's drives, and the loop that completes their removal. Thread-safe.
-///
-/// @hidden
 public final class DriveCommands implements Loop.Step {
     private static final Duration INTERVAL = Duration.ofSeconds(1);
 

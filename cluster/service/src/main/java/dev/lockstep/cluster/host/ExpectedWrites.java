@@ -16,8 +16,6 @@ import java.util.function.BooleanSupplier;
 
 /// The bulk writes that a [SpaceCheck] has announced to this host. After a restart, only the pool's reserve limits
 /// them. Thread-safe.
-///
-/// @hidden
 public final class ExpectedWrites {
     public record Request(
             @Argument("The volume, as `NAME@ID`.") String volume,

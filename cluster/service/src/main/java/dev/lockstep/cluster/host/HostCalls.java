@@ -19,8 +19,6 @@ import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /// The calls with which a host asks the others for their state, and waits until they have followed the catalog.
-///
-/// @hidden
 public final class HostCalls {
     public record Report(
             @Argument("The only volume to report on.") @Nullable

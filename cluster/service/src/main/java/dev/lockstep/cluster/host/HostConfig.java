@@ -28,8 +28,6 @@ import org.jspecify.annotations.Nullable;
 /// @param heartbeatTimeout how long another host may be silent before its volumes fail over
 /// @param replaceAfter the initial `replace-after`, if this host founds the cluster
 /// @param keys the source of `tls` and `credential` if the key can be rotated; otherwise null
-///
-/// @hidden
 public record HostConfig(
         String name,
         String zone,

@@ -14,8 +14,6 @@ import tools.jackson.databind.JsonNode;
 import tools.jackson.databind.node.ObjectNode;
 
 /// Publishes a host's [Presence] under an etcd lease, and renews the lease. One thread at a time may use it.
-///
-/// @hidden
 public final class HostLease {
     private final CatalogStore store;
     private final String host;

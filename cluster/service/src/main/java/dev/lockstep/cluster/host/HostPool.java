@@ -32,8 +32,6 @@ import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /// This host's pool: the [Drive]s that the catalog names. It works while one of them does. Thread-safe.
-///
-/// @hidden
 public final class HostPool implements AutoCloseable {
     /// The message of a file operation that has not returned in time.
     public static final String HUNG = "the disk does not respond; check the kernel's log";

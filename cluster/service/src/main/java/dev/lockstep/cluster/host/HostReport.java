@@ -36,8 +36,6 @@ import org.jspecify.annotations.Nullable;
 /// @param io the rates of the host's clients, by the ID of each volume that is not idle; null from an earlier release
 /// @param absences the hosts that it finds away, by name; null from an earlier release
 /// @param drives by ID; empty from an earlier release
-///
-/// @hidden
 public record HostReport(
         long totalBytes,
         long freeBytes,

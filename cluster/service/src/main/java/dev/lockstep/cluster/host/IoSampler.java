@@ -20,8 +20,6 @@ import org.jspecify.annotations.Nullable;
 /// Reads the request counters of this host's clients at each tick, and keeps the rates of the last day in memory.
 ///
 /// A volume that has had requests on this host takes 16 KiB. Other volumes take nothing. Thread-safe.
-///
-/// @hidden
 public final class IoSampler implements AutoCloseable {
     static final int TICK_SECONDS = 2;
 

@@ -26,8 +26,6 @@ import java.util.stream.Collectors;
 
 /// Finds the hosts that hold a lease and that this host cannot reach. It sends nothing: every host polls each one that
 /// has a replica. Used only by the loop that renews the lease.
-///
-/// @hidden
 public final class LinkWatch {
     private static final Duration SILENCE_MIN = Duration.ofSeconds(5);
 

@@ -42,8 +42,6 @@ import org.slf4j.LoggerFactory;
 
 /// This host as a part of the cluster: its record in the catalog, its lease, its pool, its nodes and its calls to the
 /// other hosts. Thread-safe.
-///
-/// @hidden
 public final class LocalHost implements AutoCloseable {
     private static final Duration INTERVAL = Duration.ofSeconds(1);
     private static final Duration LEASE_MIN = Duration.ofSeconds(5);

@@ -10,8 +10,6 @@ import java.util.List;
 ///
 /// A sample has three values for each of read, write and flush: requests, bytes and nanoseconds of latency, each per
 /// second. Unlike latencies, these can be added.
-///
-/// @hidden
 public final class RateSeries {
     public static final int POINTS = 150;
     static final int VALUES = 9;

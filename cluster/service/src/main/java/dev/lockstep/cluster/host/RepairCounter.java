@@ -23,8 +23,6 @@ import java.util.concurrent.ConcurrentSkipListMap;
 ///
 /// The first repair is stored at once. While more follow, the interval grows, so that a failing drive floods neither
 /// etcd nor the events. During an outage of etcd the counts wait in memory.
-///
-/// @hidden
 public final class RepairCounter implements Loop.Step {
     private static final Duration INTERVAL = Duration.ofSeconds(1);
 

@@ -33,8 +33,6 @@ import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /// Measures replicas and pools, and describes full pools for the status.
-///
-/// @hidden
 public final class ReplicaSpace {
     /// The arguments of `x-host-usage`.
     ///

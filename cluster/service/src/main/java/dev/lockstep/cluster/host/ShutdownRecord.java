@@ -10,7 +10,6 @@ import java.util.Set;
 /// @param hosts the hosts whose service has not restarted since. The record is deleted once one has restarted, and
 ///     none of these is online
 /// @param force whether the guests are powered off
-/// @hidden
 public record ShutdownRecord(Set<String> hosts, boolean force) {
     public static final String KEY = "shutdown";
 

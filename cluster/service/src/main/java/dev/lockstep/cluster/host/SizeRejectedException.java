@@ -3,8 +3,6 @@ package dev.lockstep.cluster.host;
 import java.io.IOException;
 
 /// The replicas of a volume could not grow to the size in the catalog.
-///
-/// @hidden
 public final class SizeRejectedException extends IOException {
     /// The start of the message. Hosts of release 0.2.0-beta3 identify this failure by it, so it must not change.
     static final String PREFIX = "the replica cannot grow: ";

@@ -24,8 +24,6 @@ import java.util.function.Predicate;
 /// the operation, and the [ExpectedWrites] of those under way. Not thread-safe.
 ///
 /// A host that does not report its space passes, and its reserve stops the writes if necessary.
-///
-/// @hidden
 public final class SpaceCheck {
     /// What an operation writes.
     public enum Kind {

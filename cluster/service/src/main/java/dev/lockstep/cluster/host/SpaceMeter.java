@@ -23,8 +23,6 @@ import java.util.stream.Collectors;
 
 /// Measures what [SpaceCheck#requireReplica] would, when a placement first needs it. It keeps the results, so it serves
 /// one decision. Not thread-safe.
-///
-/// @hidden
 public final class SpaceMeter implements SpaceGauge {
     /// A status may have thousands of volumes that lack a host.
     private static final int STATUS_VOLUMES_MAX = 32;

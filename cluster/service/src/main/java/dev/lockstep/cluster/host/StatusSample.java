@@ -12,8 +12,6 @@ import java.util.function.Predicate;
 ///
 /// A switchover or the removal of a replica pauses a volume briefly, and the hosts report at different instants. A
 /// sample that meets such a change is taken again, so that the status does not report it as an outage.
-///
-/// @hidden
 public record StatusSample(ClusterView view, Map<String, HostReport> reports) {
     /// A longer pause is reported.
     private static final Duration PAUSE_MAX = Duration.ofSeconds(2);

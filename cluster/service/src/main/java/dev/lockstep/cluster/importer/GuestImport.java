@@ -49,8 +49,6 @@ import org.jspecify.annotations.Nullable;
 /// The domain works after every step. libvirt switches each disk of an instance together with its definition. All
 /// else takes effect with the new definition, in one step. Until a volume is in use, the domain's metadata lists it,
 /// so that the next import can delete it.
-///
-/// @hidden
 public final class GuestImport {
     private static final Duration POLL_INTERVAL = Duration.ofMillis(500);
     private static final Duration DELETE_TIMEOUT = Duration.ofSeconds(10);

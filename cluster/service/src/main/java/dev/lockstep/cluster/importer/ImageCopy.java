@@ -15,8 +15,6 @@ import java.time.Duration;
 import java.util.function.Consumer;
 
 /// Copies an image into a new volume.
-///
-/// @hidden
 public final class ImageCopy {
     private static final Duration PROGRESS_INTERVAL = Duration.ofSeconds(1);
 

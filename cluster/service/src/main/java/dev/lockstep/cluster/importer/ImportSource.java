@@ -20,8 +20,6 @@ import org.jspecify.annotations.Nullable;
 
 /// Opens the image of `volume create --from`, and rejects a file that would copy without an error but is not the
 /// disk: an archive, or an image whose end is missing.
-///
-/// @hidden
 public final class ImportSource {
     /// The remedy for an image that is incomplete or damaged.
     static final String COPY_AGAIN = "download or copy it again, and compare its checksum";

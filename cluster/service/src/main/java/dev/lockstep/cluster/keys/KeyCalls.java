@@ -10,8 +10,6 @@ import java.util.Set;
 import org.jspecify.annotations.Nullable;
 
 /// The calls that replace the cluster's key, and give it to a host that joins.
-///
-/// @hidden
 public final class KeyCalls {
     public record Step(
             @Argument("The `key` of the last result.") @Nullable

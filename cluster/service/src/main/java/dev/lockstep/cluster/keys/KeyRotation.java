@@ -27,8 +27,6 @@ import org.slf4j.LoggerFactory;
 ///
 /// The catalog's [KeyRecord] names the phase, and each host carries it out in [LocalKeys]. Every step decides on the
 /// hosts' present states, so any host can continue after an interruption. `docs/design/cluster-keys.md` has the rules.
-///
-/// @hidden
 public final class KeyRotation {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.cluster");
 

@@ -44,8 +44,6 @@ import org.slf4j.LoggerFactory;
 
 /// This host's part in a [KeyRotation]. It also exchanges join tokens for the key, and notices if the host has missed
 /// a rotation. Thread-safe.
-///
-/// @hidden
 public final class LocalKeys implements AutoCloseable {
     private static final String RETURN_ADVICE = "run `lockstep cluster invite` on a host that has the new key, and the"
             + " command that it prints on %s. The replicas there are kept";

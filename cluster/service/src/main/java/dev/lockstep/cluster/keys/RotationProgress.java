@@ -9,7 +9,5 @@ import org.jspecify.annotations.Nullable;
 /// @param remaining what the rotation is doing or waiting for; empty if it is complete
 /// @param leftOut the hosts that were offline, and have to join again
 /// @param replacesCertificates false if the cluster uses an existing etcd, whose credentials stay as they are
-///
-/// @hidden
 public record RotationProgress(
         @Nullable String key, String remaining, List<String> leftOut, boolean replacesCertificates) {}

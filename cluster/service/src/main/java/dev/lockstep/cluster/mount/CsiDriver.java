@@ -6,8 +6,6 @@ import java.nio.file.Path;
 import org.jspecify.annotations.Nullable;
 
 /// The service that the module `csi` provides to the program, which does not contain gRPC.
-///
-/// @hidden
 public interface CsiDriver {
     /// Starts the driver, and returns when it listens.
     ///

@@ -12,8 +12,6 @@ import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /// The file system on a mapped device.
-///
-/// @hidden
 public record FileSystem(String device) {
     static final Set<String> CREATABLE = Set.of("ext4", "xfs");
 

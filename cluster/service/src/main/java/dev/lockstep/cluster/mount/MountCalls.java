@@ -10,8 +10,6 @@ import org.jspecify.annotations.Nullable;
 /// The commands of a mount server, which only root can use. Each can be repeated.
 ///
 /// A *source* is a volume, `VOLUME@SNAPSHOT` or an NBD URI. Only a volume is writable, and needs a claim.
-///
-/// @hidden
 public final class MountCalls {
     /// The name of the socket in the mount server's directory.
     public static final String SOCKET = "control.mon";

@@ -18,7 +18,6 @@ import java.util.Optional;
 ///
 /// @param export the service's NBD socket
 /// @param service connects to the service
-/// @hidden
 public record MountHost(String name, Path export, Task.Work<VolumeClient> service) {
     static final Network NETWORK = Network.of(PairTls.NONE);
 

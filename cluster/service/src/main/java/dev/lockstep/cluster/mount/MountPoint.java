@@ -17,8 +17,6 @@ import org.slf4j.LoggerFactory;
 
 /// The directory or file beneath a mount. It is immutable until its owner unmounts it, so that no program writes to the
 /// host's own disk if the mount ends in another way. An extended attribute tells this from the operator's `chattr +i`.
-///
-/// @hidden
 public record MountPoint(Path path, ClaimOwner owner) {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.mount");
     private static final long FS_IOC_GETFLAGS = 0x80086601L;

@@ -39,8 +39,6 @@ import org.slf4j.LoggerFactory;
 /// Maps and mounts the volumes of one host. Operations on different sources do not wait for each other. Thread-safe.
 ///
 /// Root uses one socket for [MountCalls]. The host's service has another, which cannot mount anything.
-///
-/// @hidden
 public final class MountServer implements AutoCloseable {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.mount");
 

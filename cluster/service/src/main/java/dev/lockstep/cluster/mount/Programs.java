@@ -6,8 +6,6 @@ import java.nio.charset.StandardCharsets;
 
 /// Runs the system's programs. All I/O on a mapped device happens in them: a thread of the mount server that waited
 /// for its own process could not be killed.
-///
-/// @hidden
 public final class Programs {
     /// @param output standard output and standard error
     record Result(int status, String output) {}

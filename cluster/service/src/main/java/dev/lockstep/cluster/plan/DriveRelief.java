@@ -18,8 +18,6 @@ import java.util.function.ToIntBiFunction;
 /// Chooses the replica that leaves a nearly full drive for another drive of its host.
 ///
 /// The target ends in a lower [Fullness] than the source had, so the moves come to an end.
-///
-/// @hidden
 public final class DriveRelief {
     public record Move(VolumeRecord volume, DriveRecord target) {}
 

@@ -3,8 +3,6 @@ package dev.lockstep.cluster.plan;
 import dev.lockstep.cluster.pool.Pool;
 
 /// How full a drive is, in ascending order.
-///
-/// @hidden
 public enum Fullness {
     ROOMY,
     /// Over 80 % is used, so rebalancing relieves the drive.

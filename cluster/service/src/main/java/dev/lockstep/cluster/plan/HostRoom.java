@@ -17,8 +17,6 @@ import org.jspecify.annotations.Nullable;
 
 /// Computes the sizes of volumes that each host can still accept, from its capacity and the free space that it
 /// publishes. It measures nothing. Not thread-safe.
-///
-/// @hidden
 public final class HostRoom {
     /// A pool with less free space is full, whatever its capacity.
     private static final long FREE_BYTES_MIN = 16 << 20;

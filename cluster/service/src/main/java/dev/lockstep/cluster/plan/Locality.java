@@ -11,8 +11,6 @@ import java.util.Optional;
 import java.util.function.ToLongFunction;
 
 /// Decides when a replica moves to the host of a volume's guest.
-///
-/// @hidden
 public final class Locality {
     private Locality() {}
 

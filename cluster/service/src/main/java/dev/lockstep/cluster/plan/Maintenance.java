@@ -9,8 +9,6 @@ import java.util.Optional;
 import java.util.function.BiPredicate;
 
 /// Decides whether a host can be spared. Each obstacle is a message with the cause and the remedy.
-///
-/// @hidden
 public final class Maintenance {
     private Maintenance() {}
 

@@ -7,6 +7,4 @@ import java.util.Set;
 ///
 /// @param membership its copy of the membership record
 /// @param inSync on the primary, the members that are connected and known to be equal, including itself
-///
-/// @hidden
 public record NodeFacts(boolean primary, Membership membership, Set<String> inSync, long sizeBytes) {}

@@ -36,8 +36,6 @@ import org.jspecify.annotations.Nullable;
 /// volume.
 ///
 /// The order of the hosts depends on the view, so the planner and a replica's own host agree on which of them acts.
-///
-/// @hidden
 public final class Placement {
     /// The multiplier of Fibonacci hashing.
     private static final long GOLDEN_RATIO = 0x9e3779b97f4a7c15L;

@@ -31,8 +31,6 @@ import org.jspecify.annotations.Nullable;
 /// what they leave. A volume has one new replica at a time, and a host sends or receives at most `rebuildsPerHost`. A
 /// host that is gone stays in a volume until a replacement is found. If the best place for a replica is another drive
 /// of its host, the planner leaves the replica to that host.
-///
-/// @hidden
 public final class Planner {
     private final ClusterView view;
     private final Set<String> lost;

@@ -19,8 +19,6 @@ import java.util.stream.Stream;
 /// @param otherBytes the space of the replicas that are adopted or leaving, by the volume's ID
 /// @param drives by ID; empty from an earlier release
 /// @param takesRequests whether the host follows a `DriveRequest`; false from an earlier release
-///
-/// @hidden
 public record PoolUsage(
         long totalBytes,
         long freeBytes,

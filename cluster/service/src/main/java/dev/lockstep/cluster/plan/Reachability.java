@@ -14,8 +14,6 @@ import java.util.function.Predicate;
 import java.util.stream.Collectors;
 
 /// The broken links between the hosts that hold a lease, as they have published them. Immutable.
-///
-/// @hidden
 public final class Reachability {
     /// The drawbacks of a host as the primary of a volume, the gravest first.
     ///

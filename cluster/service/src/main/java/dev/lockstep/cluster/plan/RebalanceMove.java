@@ -14,8 +14,6 @@ import java.util.Optional;
 /// @param id the volume's ID
 /// @param to the same as `from` for a move to another drive
 /// @param reason a clause for the status, such as `the pool of alpha is 85 % full`
-///
-/// @hidden
 public record RebalanceMove(String volume, String id, String from, String to, String reason) {
     /// The key, relative to the catalog.
     public static final String KEY = "rebalance-move";

@@ -29,8 +29,6 @@ import java.util.stream.Stream;
 ///
 /// A move lowers the measure of its goal, and raises none of an earlier goal, so the moves come to an end. The
 /// margins keep small changes of the data from starting new ones.
-///
-/// @hidden
 public final class Rebalancing {
     /// The highest used fraction that a move for equal shares leaves on its target.
     private static final double SHARE_FILL_MAX = 0.75;

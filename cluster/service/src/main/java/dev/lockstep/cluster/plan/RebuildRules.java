@@ -5,8 +5,6 @@ import dev.lockstep.cluster.catalog.VolumeRecord;
 import java.time.Duration;
 
 /// Decides when a host replaces its failed replica with an empty one.
-///
-/// @hidden
 public final class RebuildRules {
     /// How long a replica fails before its first rebuild, unless `replace-after` is shorter.
     private static final long DELAY_SECONDS = 10;

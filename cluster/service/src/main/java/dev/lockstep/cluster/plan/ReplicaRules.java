@@ -19,8 +19,6 @@ import java.util.function.Predicate;
 import java.util.stream.Stream;
 
 /// Decides what one host does to bring a volume to the state in the catalog.
-///
-/// @hidden
 public final class ReplicaRules {
     private ReplicaRules() {}
 

@@ -9,8 +9,6 @@ import java.util.Collections;
 import java.util.List;
 
 /// Decides when a volume is scrubbed, and how fast. Times are in milliseconds since the epoch.
-///
-/// @hidden
 public final class ScrubSchedule {
     /// The longest wait for the first scrub. An empty volume thus causes no write to etcd right after its creation.
     private static final Duration FIRST_DELAY = Duration.ofMinutes(10);

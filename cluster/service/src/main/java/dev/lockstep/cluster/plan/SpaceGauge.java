@@ -6,8 +6,6 @@ import dev.lockstep.cluster.pool.Pool;
 import java.util.Optional;
 
 /// The measurements on which a [Placement] relies. They do not change while it chooses.
-///
-/// @hidden
 public interface SpaceGauge {
     /// Has measured nothing, so that only the space counts which the hosts publish.
     SpaceGauge NONE = new SpaceGauge() {

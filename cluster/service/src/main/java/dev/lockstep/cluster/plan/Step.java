@@ -4,8 +4,6 @@ import dev.lockstep.colo.machine.Member;
 import java.util.List;
 
 /// An idempotent command for the local replica of a volume.
-///
-/// @hidden
 public sealed interface Step {
     /// Claims the primary role without force, which the node rejects unless it has every acknowledged write.
     record Promote() implements Step {}

@@ -9,8 +9,6 @@ import java.util.Optional;
 /// doubles that number, so writers that take turns, or a successor that keeps failing, cause ever fewer switchovers.
 /// A second instance times forwarded reads in the same way.
 /// All times are readings of `Time.nanos`. Thread-safe.
-///
-/// @hidden
 public final class WriterWatch {
     private static final int SECONDS_MIN = 5;
     private static final int SECONDS_MAX = 640;

@@ -38,8 +38,6 @@ import org.jspecify.annotations.Nullable;
 ///
 /// An instance belongs to one run of the replica. It is thread-safe, but [#attach], [#fill] and [#detach] must
 /// not overlap.
-///
-/// @hidden
 public final class CloneOverlay implements ImageLayer, AutoCloseable {
     /// Limits each of the overlay's two bitmaps to 8 MiB, for volumes of up to 16 TiB.
     private static final long CLUSTERS_MAX = 1L << 26;

@@ -44,8 +44,6 @@ import org.slf4j.LoggerFactory;
 ///
 /// A replica's directory has the suffix `~` while it is created or deleted, so a crash never leaves half of one. One
 /// without an image is an incomplete copy.
-///
-/// @hidden
 public final class DirectoryPool implements Pool {
     private static final String MARKER = "host";
     private static final Pattern REPLICA = Pattern.compile("[^@]+@([^@~]+)");

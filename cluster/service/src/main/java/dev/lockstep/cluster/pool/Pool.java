@@ -11,8 +11,6 @@ import java.util.Map;
 import java.util.Optional;
 
 /// Stores the replicas on one drive of a host. Calls for different volumes may be concurrent.
-///
-/// @hidden
 public interface Pool {
     /// The directory with the keys and credentials of backup repositories.
     String DESTINATIONS = "backup-destinations";

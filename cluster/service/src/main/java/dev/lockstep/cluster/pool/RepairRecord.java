@@ -14,7 +14,6 @@ import java.util.TreeMap;
 /// @param recentBlocks those since the operator last acknowledged the repairs, or since 30 days passed without one
 /// @param occasions how often the host has stored repairs in that time
 /// @param lastMs when it last did, since the epoch
-/// @hidden
 public record RepairRecord(long blocks, long recentBlocks, long occasions, long lastMs) {
     private static final long FAILING_BLOCKS = 100;
     private static final long FAILING_OCCASIONS = 10;

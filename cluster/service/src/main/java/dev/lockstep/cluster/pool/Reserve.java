@@ -29,8 +29,6 @@ import org.jspecify.annotations.Nullable;
 ///
 /// A file system must write before it can discard. Each replica therefore has a small allowance within the reserve,
 /// and the operator can [#grant] it more.
-///
-/// @hidden
 public final class Reserve {
     /// What a replica's writes are for at present.
     public enum Purpose {

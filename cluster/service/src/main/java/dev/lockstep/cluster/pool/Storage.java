@@ -14,7 +14,6 @@ import java.util.function.BiFunction;
 ///
 /// @param pools returns the pool for a directory and the ID of the drive that is expected there, without I/O
 /// @param list a file outside the drives, through which the host finds them without etcd and its first drive
-/// @hidden
 public record Storage(BiFunction<Path, String, Pool> pools, Path list) {
     /// The content of the list.
     ///

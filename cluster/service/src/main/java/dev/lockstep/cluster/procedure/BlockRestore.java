@@ -20,8 +20,6 @@ import java.util.List;
 import org.jspecify.annotations.Nullable;
 
 /// Writes the lost blocks of a volume again, and no others.
-///
-/// @hidden
 public record BlockRestore(ClusterClient client, String name) {
     /// Copies the lost ranges from the same offsets of a source, and returns their size.
     ///

@@ -20,7 +20,6 @@ import java.util.function.Consumer;
 ///
 /// @param restartsGuests whether a guest that cannot migrate is shut down, and started on another host
 /// @param progress receives warnings, and at each poll what the procedure is waiting for
-/// @hidden
 public record DrainProcedure(ClusterClient client, String host, boolean restartsGuests, Consumer<String> progress) {
     public DrainProcedure(ClusterClient client, String host, Consumer<String> progress) {
         this(client, host, false, progress);

@@ -27,7 +27,6 @@ import java.util.function.Consumer;
 /// Finds or creates the read-only volume that has the content of an ISO image.
 ///
 /// @param network opens the volumes' exports
-/// @hidden
 public record MediaVolumes(ClusterClient client, Network network, Consumer<String> progress) {
     private static final int CHUNK_BYTES = 1 << 20;
     private static final int STEM_CHARS_MAX = 46;

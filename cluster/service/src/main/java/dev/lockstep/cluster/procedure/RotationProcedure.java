@@ -12,8 +12,6 @@ import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.Consumer;
 
 /// Drives a key rotation through its steps.
-///
-/// @hidden
 public final class RotationProcedure {
     private RotationProcedure() {}
 

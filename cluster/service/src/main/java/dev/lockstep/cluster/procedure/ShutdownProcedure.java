@@ -23,7 +23,6 @@ import java.util.function.Predicate;
 ///
 /// @param force whether to power off the guests that do not shut down, and to disconnect other clients
 /// @param progress receives what the procedure is waiting for, at each poll
-/// @hidden
 public record ShutdownProcedure(ClusterClient client, boolean force, Consumer<String> progress) {
     private static final Duration POWER_OFF_TIMEOUT = Duration.ofMinutes(1);
 

@@ -17,8 +17,6 @@ import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
 /// Collects what one restore or import will write, and has the service check it as a whole. Not thread-safe.
-///
-/// @hidden
 public final class SpaceEstimate {
     private final Map<String, Demand> demands = new LinkedHashMap<>();
 

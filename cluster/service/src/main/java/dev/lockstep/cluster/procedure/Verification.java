@@ -15,7 +15,6 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @param repair whether to rewrite the ranges that differ
 /// @param preferred the host whose data a repair takes where no majority agrees; null for none
-/// @hidden
 public record Verification(
         String volume, boolean repair, @Nullable String preferred) {
 

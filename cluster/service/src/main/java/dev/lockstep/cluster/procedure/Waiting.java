@@ -22,7 +22,6 @@ import java.util.stream.Stream;
 /// A wait for a replica to move fails if that needs the operator.
 ///
 /// @param progress receives what remains to be done, at each poll
-/// @hidden
 public record Waiting(ClusterClient client, Consumer<String> progress) {
     static final Duration POLL_INTERVAL = Duration.ofMillis(250);
 

@@ -15,8 +15,6 @@ import org.jspecify.annotations.Nullable;
 /// @param provisionedBytes the sum of its replicas' sizes
 /// @param replicas how many replicas it has, including those that are leaving
 /// @param fault why it cannot be used; null if it can, or its state is unknown
-///
-/// @hidden
 public record DriveStatus(
         String host,
         String id,

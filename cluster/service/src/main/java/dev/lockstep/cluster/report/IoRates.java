@@ -3,8 +3,6 @@ package dev.lockstep.cluster.report;
 /// The rates of clients' requests, and their mean latency on the clients' host. A latency is 0 without requests.
 ///
 /// @param writeBytesPerSecond includes the ranges that are written as zeroes
-///
-/// @hidden
 public record IoRates(
         double readIops,
         double readBytesPerSecond,

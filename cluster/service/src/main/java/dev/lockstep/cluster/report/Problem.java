@@ -16,8 +16,6 @@ import org.jspecify.annotations.Nullable;
 /// @param message the cause and its remedy
 /// @param effects what it does to volumes and guests, worst first
 /// @param advice what to do: a choice for each remedy in its message and its effects
-///
-/// @hidden
 public record Problem(
         Severity severity,
         ProblemKind cause,

@@ -7,8 +7,6 @@ import java.util.Locale;
 
 /// A kind of cause of a [Problem], or of effect on a volume or a guest. An effect without a known cause is a problem
 /// of its own kind.
-///
-/// @hidden
 public enum ProblemKind {
     // The effects, worst first.
     UNAVAILABLE(Severity.CRITICAL, "volume %s is unavailable", "%d volumes are unavailable"),

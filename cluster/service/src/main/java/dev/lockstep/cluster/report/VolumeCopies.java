@@ -10,8 +10,6 @@ import org.jspecify.annotations.Nullable;
 /// @param health as in the volume's status
 /// @param best the host of the copy that loses least; null if none can be chosen
 /// @param notes as in the volume's status
-///
-/// @hidden
 public record VolumeCopies(
         String name, VolumeStatus.Health health, @Nullable String best, List<Copy> copies, List<String> notes) {
     /// The data of a copy in one word, from the best to the worst.

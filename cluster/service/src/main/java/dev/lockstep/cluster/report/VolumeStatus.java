@@ -36,8 +36,6 @@ import org.jspecify.annotations.Nullable;
 /// @param claimOwner `operator` or `orchestrator`; null without a holder
 /// @param driveClass the class of the drives for its replicas; null for any drive
 /// @param restored the backup that it was restored from under its own name; null if there is none
-///
-/// @hidden
 @SuppressWarnings("InvalidParam") // The comment names a value.
 public record VolumeStatus(
         String name,

@@ -15,8 +15,6 @@ import org.jspecify.annotations.Nullable;
 /// @param warning what the last run has left undone although it wrote a backup; null if there is nothing
 /// @param postponedPrunes how many runs in a row could not prune, because another command used the repository
 /// @param fullRequest a random value while the next backup must be full, and otherwise null
-///
-/// @hidden
 public record BackupHealth(
         long newestMs,
         long goodMs,

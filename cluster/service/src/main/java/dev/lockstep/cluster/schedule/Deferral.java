@@ -12,8 +12,6 @@ import java.util.stream.Stream;
 /// Keeps the schedules for all away from a new volume until it has joined the guest for which it was created.
 ///
 /// @param untilMs when they cover it nevertheless, since the epoch; 0 for never
-///
-/// @hidden
 public record Deferral(long untilMs) {
     private static final String KEYS = "schedule-deferrals/";
 

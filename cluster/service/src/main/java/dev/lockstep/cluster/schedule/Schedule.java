@@ -23,8 +23,6 @@ import java.util.function.Function;
 ///
 /// @param kind selects the [Scheduler.Job], such as `snapshot` or `backup`
 /// @param settings what only that job reads. They are shown to users, and must not contain secrets
-///
-/// @hidden
 public record Schedule(String kind, Target target, long intervalSeconds, Keep keep, Map<String, String> settings) {
     // The kinds.
     public static final String SNAPSHOT = "snapshot";

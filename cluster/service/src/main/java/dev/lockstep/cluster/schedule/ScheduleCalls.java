@@ -8,8 +8,6 @@ import java.util.List;
 import org.jspecify.annotations.Nullable;
 
 /// The commands that all kinds of schedules share. Each kind has its own command to set one.
-///
-/// @hidden
 public final class ScheduleCalls {
     public record Listing(
             @Argument("`snapshot` or `backup`.") String kind) {}

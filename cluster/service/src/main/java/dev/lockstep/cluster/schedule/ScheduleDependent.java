@@ -6,8 +6,6 @@ import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.volume.VolumeDependent;
 
 /// Deletes the schedules of a volume with the volume.
-///
-/// @hidden
 public final class ScheduleDependent implements VolumeDependent {
     @Override
     public void addDeletion(CatalogEdit edit, Catalog catalog, VolumeRecord volume) {

@@ -21,8 +21,6 @@ import java.util.function.Function;
 
 /// Sets and removes schedules. No change shortens the life of existing backups or snapshots without a warning.
 /// Thread-safe.
-///
-/// @hidden
 public final class ScheduleEditor {
     private static final int BATCH_KEYS = CatalogEdit.KEYS_MAX - 2;
 

@@ -20,8 +20,6 @@ import org.jspecify.annotations.Nullable;
 
 /// Derives the work of the schedules and their status from one view of the cluster, without I/O or clocks.
 /// Immutable.
-///
-/// @hidden
 public final class ScheduleIndex {
     static final String SCHEDULES = "schedules/";
     static final String RUNS = "schedule-runs/";

@@ -7,8 +7,6 @@ import java.util.Map;
 import org.jspecify.annotations.Nullable;
 
 /// The arguments that the commands for all kinds of schedules share.
-///
-/// @hidden
 public record ScheduleRequest(
         @Argument("The volume. Without it and `guest`, the schedule covers all guests and volumes.") @Nullable
         String volume,

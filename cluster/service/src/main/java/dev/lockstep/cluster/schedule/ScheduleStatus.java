@@ -10,8 +10,6 @@ import org.jspecify.annotations.Nullable;
 /// @param runs one for each volume or guest that it covers
 /// @param notes what needs attention, one message each
 /// @param warning only in the reply that sets a schedule, if it may prune what an earlier one would have kept
-///
-/// @hidden
 public record ScheduleStatus(
         Schedule schedule,
         List<Runs> runs,

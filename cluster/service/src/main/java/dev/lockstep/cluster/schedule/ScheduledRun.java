@@ -13,8 +13,6 @@ import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.function.UnaryOperator;
 
 /// One run of a schedule on a volume or a guest, as its job sees it. Thread-safe.
-///
-/// @hidden
 public final class ScheduledRun {
     private final CatalogStore store;
     private final Assignment task;

@@ -30,8 +30,6 @@ import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /// Executes the scheduled runs that fall to this host. Thread-safe.
-///
-/// @hidden
 public final class Scheduler implements AutoCloseable {
     private static final Duration INTERVAL = Duration.ofMillis(500);
 

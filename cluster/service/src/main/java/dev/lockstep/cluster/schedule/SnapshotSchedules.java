@@ -27,8 +27,6 @@ import java.util.Optional;
 import java.util.stream.Collectors;
 
 /// The schedules of the kind `snapshot`: each run takes one, and deletes those that the retention does not keep.
-///
-/// @hidden
 @SuppressWarnings("InvalidParam") // The comment names a kind.
 public record SnapshotSchedules(
         SnapshotHost host, SnapshotService snapshots, SnapshotGuests guests, Scheduler scheduler)

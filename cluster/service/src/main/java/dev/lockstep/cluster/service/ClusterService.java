@@ -74,8 +74,6 @@ import java.util.concurrent.CopyOnWriteArrayList;
 /// of a [ClusterClient]. Thread-safe.
 ///
 /// It starts without etcd, from the catalog in its pool. Once etcd responds, a new host joins the cluster or founds it.
-///
-/// @hidden
 public final class ClusterService implements AutoCloseable {
     /// How long a start waits for the pool, and then for etcd. After that it serves the catalog that it has, which may
     /// have deleted volumes.

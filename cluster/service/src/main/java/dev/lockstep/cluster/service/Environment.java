@@ -18,7 +18,6 @@ import java.io.IOException;
 /// @param etcd the service closes it
 /// @param nodes the service closes them
 /// @param processors the number of processors that the service may use
-/// @hidden
 public record Environment(
         Storage storage,
         EtcdClient etcd,

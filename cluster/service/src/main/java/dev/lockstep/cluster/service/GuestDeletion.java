@@ -44,8 +44,6 @@ import java.util.stream.Stream;
 ///
 /// One transaction deletes the guest, its volumes and its schedules, so an interrupted command leaves all or none of
 /// them. The hosts then delete the replicas and undefine the domain by themselves.
-///
-/// @hidden
 public record GuestDeletion(
         LocalHost host, VolumeDeletion volumes, GuestService guests, GuestDependent media, SnapshotService snapshots) {
     private static final Duration UNDEFINE_TIMEOUT = Duration.ofSeconds(15);

@@ -33,8 +33,6 @@ import org.jspecify.annotations.Nullable;
 ///
 /// It changes only this host's files. They list the former addresses until the restarted service has replaced those in
 /// the catalog and in etcd's members. Each run decides again, so it completes or reverses an interrupted one.
-///
-/// @hidden
 public final class AddressChange {
     private static final Duration CONNECT_TIMEOUT = Duration.ofSeconds(5);
 

@@ -9,8 +9,6 @@ import java.util.Optional;
 import org.jspecify.annotations.Nullable;
 
 /// The settings that a [HostSetup] gives to this host. The implementation knows the syntax of the configuration file.
-///
-/// @hidden
 public interface HostSettings {
     String name();
 

@@ -31,8 +31,6 @@ import org.jspecify.annotations.Nullable;
 /// The configuration file is written after all checks, and nothing is started before it exists. A set-up that fails
 /// removes its files. One that is killed is completed by the same command, which also prepares a replaced pool, and
 /// gives the new key to a host that has missed a rotation.
-///
-/// @hidden
 public final class HostSetup {
     private static final Duration REGISTRATION_TIMEOUT = Duration.ofSeconds(30);
     private static final Duration POLL_INTERVAL = Duration.ofMillis(200);

@@ -29,8 +29,6 @@ import java.util.Optional;
 import org.jspecify.annotations.Nullable;
 
 /// The running host of a cluster through which another one joins.
-///
-/// @hidden
 public record Inviter(Address.Tcp monitor) {
     private static final Duration TIMEOUT = Duration.ofSeconds(30);
 

@@ -21,8 +21,6 @@ import java.util.Objects;
 ///
 /// A request is the text of a [KeyRing] or the word `restart-etcd`, up to the end of the input. The reply is [#OK] or
 /// an error. The request chooses no path and no command.
-///
-/// @hidden
 public final class KeyHelper implements HostKeys.Installer {
     public static final String OK = "ok";
 

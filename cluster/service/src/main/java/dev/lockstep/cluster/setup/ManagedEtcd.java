@@ -20,8 +20,6 @@ import org.jspecify.annotations.Nullable;
 /// An etcd cluster that `cluster init` and `cluster join` configure on some of the hosts.
 ///
 /// @param members the client addresses; the peer port of each member is the next one
-///
-/// @hidden
 public record ManagedEtcd(List<Address.Tcp> members) {
     public static final int CLIENT_PORT = 2379;
 

@@ -20,8 +20,6 @@ import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// Configures and starts the systemd services of a host on which the package is installed. Needs root.
-///
-/// @hidden
 public final class SystemServices {
     public static final String UNIT = "lockstep@cluster";
     static final String USER = "lockstep";

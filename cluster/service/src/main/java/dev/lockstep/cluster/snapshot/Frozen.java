@@ -5,8 +5,6 @@ import java.io.IOException;
 
 /// The frozen file systems of a guest or of mounts. Closing it thaws them, as do the loss of this process and a time
 /// limit, but only [#thaw] confirms that the freeze has lasted. Not thread-safe.
-///
-/// @hidden
 public interface Frozen extends Closeable {
     /// Returns when the file systems are thawed.
     ///

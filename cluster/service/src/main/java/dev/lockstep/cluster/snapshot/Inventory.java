@@ -33,7 +33,6 @@ import org.jspecify.annotations.Nullable;
 /// @param roomBytes for each host, the size of the largest replica that it could receive
 /// @param eventualRoomBytes for each host, its [HostRoom#eventualRoomBytes]
 /// @param furtherBytes for each host, its [HostRoom#furtherBytes]; null from a release without drives
-/// @hidden
 public record Inventory(
         List<Volume> volumes,
         Map<String, Long> roomBytes,

@@ -9,8 +9,6 @@ import java.util.ArrayList;
 import java.util.List;
 
 /// The snapshots that reserve volumes during a restore.
-///
-/// @hidden
 public record RestoreSnapshots(SnapshotHost host, SnapshotService snapshots) {
     /// Admits clients to volumes again. The snapshot from before the first attempt becomes the operator's. Those of
     /// later attempts hold partly restored data, and are deleted.

@@ -26,8 +26,6 @@ import java.util.Optional;
 import java.util.function.Predicate;
 
 /// Reverts volumes. The members of a volume store its revert, and complete it after a crash. Thread-safe.
-///
-/// @hidden
 public record Reverts(SnapshotHost host, SnapshotService snapshots) {
 
     private static final Duration POLL_INTERVAL = Duration.ofMillis(100);

@@ -15,8 +15,6 @@ import java.util.Map;
 import org.jspecify.annotations.Nullable;
 
 /// The commands on snapshots, and the calls between hosts behind them.
-///
-/// @hidden
 public final class SnapshotCalls {
     public record Create(
             @Argument("The snapshots to take at one instant, each as VOLUME@NAME with the same NAME.")

@@ -16,8 +16,6 @@ import java.util.Optional;
 import java.util.TreeSet;
 
 /// The objections of snapshots, clones and restores to the commands on their volumes.
-///
-/// @hidden
 public final class SnapshotDependent implements VolumeDependent {
     @Override
     public boolean isRestoring(Catalog catalog, String volume) {

@@ -9,8 +9,6 @@ import java.io.IOException;
 import java.util.List;
 
 /// What the commands on snapshots need of the guests, which lie above them. Implementations are thread-safe.
-///
-/// @hidden
 public interface SnapshotGuests {
     /// Takes snapshots of all volumes of a guest at one instant, with its definition.
     ///

@@ -24,8 +24,6 @@ import tools.jackson.databind.JsonNode;
 import tools.jackson.databind.node.ObjectNode;
 
 /// This host and the others, as snapshots and backups use them. Thread-safe.
-///
-/// @hidden
 public record SnapshotHost(LocalHost local, Nodes nodes, Peers peers) {
     public boolean isMember(ClusterView view) {
         return local.isMember(view);

@@ -30,8 +30,6 @@ import org.jspecify.annotations.Nullable;
 /// Thread-safe.
 ///
 /// The message of an [IOException] gives the cause and the remedy. The caller adds the operation and its object.
-///
-/// @hidden
 public final class SnapshotService implements AutoCloseable {
     private static final Duration LEASE_TIMEOUT = Duration.ofSeconds(10);
 

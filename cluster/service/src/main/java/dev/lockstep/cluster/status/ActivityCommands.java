@@ -32,8 +32,6 @@ import tools.jackson.databind.JsonNode;
 import tools.jackson.databind.node.ObjectNode;
 
 /// The queries for the I/O and the used space of volumes. They do not use etcd.
-///
-/// @hidden
 public record ActivityCommands(LocalHost host, IoSampler sampler) {
     public record History(
             @Argument("The volumes to sum up; by default all.") @Nullable

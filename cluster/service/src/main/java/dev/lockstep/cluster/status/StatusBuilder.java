@@ -60,8 +60,6 @@ import org.jspecify.annotations.Nullable;
 
 /// Combines the catalog with the hosts' reports into the status that users see. Only its gauge does I/O,
 /// for volumes that need a further host.
-///
-/// @hidden
 public final class StatusBuilder {
     /// The status of a volume, and the kind of each of its notes.
     private record Examined(VolumeStatus status, List<Symptom> symptoms) {}

@@ -22,22 +22,16 @@ import tools.jackson.databind.node.ObjectNode;
 ///
 /// It has no clock, so its owner revokes the leases that expire. It keeps no past revisions. Like the gateway, it
 /// writes numbers as strings and omits members that have their default value. Not thread-safe.
-///
-/// @hidden
 public final class EtcdStore {
     private static final int OPERATIONS_MAX = 128;
     private static final int REQUEST_BYTES_MAX = 3 << 19;
 
     /// The keys that one revision has written, or deleted if the entry is empty.
-    ///
-    /// @hidden
     public record Change(long revision, SortedMap<String, Optional<Etcd.Entry>> keys) {}
 
     private record Value(Etcd.Entry entry, long created, long version, long lease) {}
 
     /// The content of a store, as `etcdctl snapshot save` keeps it.
-    ///
-    /// @hidden
     public static final class Snapshot {
         public static final Snapshot EMPTY = new Snapshot(new EtcdStore(_ -> {}));
 

@@ -25,8 +25,6 @@ import tools.jackson.databind.node.ObjectNode;
 ///
 /// Leases do not expire, so a pair cannot fail over, and a lost host stays online. One thread handles all requests,
 /// which makes them linearizable.
-///
-/// @hidden
 public final class MemoryEtcd implements AutoCloseable {
     private static final int OK = 200;
     private static final int BAD_REQUEST = 400;

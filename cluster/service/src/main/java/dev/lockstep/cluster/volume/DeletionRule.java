@@ -21,7 +21,6 @@ import java.util.stream.Stream;
 /// keeps the copy, so neither a restart nor the loss of etcd can permit a deletion.
 ///
 /// @param reports the reports of the hosts that have responded, requested after the view was taken
-/// @hidden
 public record DeletionRule(ClusterView view, VolumeRecord volume, Map<String, HostReport> reports) {
     /// How a copy is given up.
     public enum Disposal {

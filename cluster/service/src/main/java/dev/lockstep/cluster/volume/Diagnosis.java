@@ -27,8 +27,6 @@ import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// Determines what each copy of a volume has, why the volume is unavailable, and what makes it serve. It does no I/O.
-///
-/// @hidden
 public final class Diagnosis {
     /// Why a host's copy cannot become the primary, and what changes that.
     private enum Obstacle {

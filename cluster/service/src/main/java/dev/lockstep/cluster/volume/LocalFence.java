@@ -13,8 +13,6 @@ import java.util.Optional;
 import java.util.Set;
 
 /// The [VolumeFence] over this host's replicas and exports.
-///
-/// @hidden
 public record LocalFence(String self, Nodes nodes, CatalogStore store, VolumeClient client) implements VolumeFence {
     @Override
     public Optional<Set<String>> writers(String volume) {

@@ -17,8 +17,6 @@ import java.util.Optional;
 import org.jspecify.annotations.Nullable;
 
 /// The part of a volume's status that follows from its [ScrubRecord].
-///
-/// @hidden
 public final class ScrubReport {
     private final ClusterView view;
     private final VolumeRecord volume;

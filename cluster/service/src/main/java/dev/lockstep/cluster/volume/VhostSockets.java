@@ -11,8 +11,6 @@ import java.nio.file.attribute.PosixFilePermission;
 import java.nio.file.attribute.PosixFilePermissions;
 
 /// The paths at which a host exports the volumes as vhost-user-blk devices.
-///
-/// @hidden
 public final class VhostSockets {
     private VhostSockets() {}
 

@@ -15,8 +15,6 @@ import java.util.Objects;
 import org.jspecify.annotations.Nullable;
 
 /// The operator's commands for volumes and clones.
-///
-/// @hidden
 public final class VolumeCalls {
     public record Named(@Argument("The volume's name.") String name) {}
 

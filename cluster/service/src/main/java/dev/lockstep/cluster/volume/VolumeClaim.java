@@ -26,7 +26,6 @@ import org.jspecify.annotations.Nullable;
 /// @param owner presumed from the volume's name unless `ownerOf` is the `id`
 /// @param ownerOf the ID of the claim for which the owner was recorded. An earlier release records none, and leaves
 ///     both members unchanged when it passes the claim on
-/// @hidden
 public record VolumeClaim(
         String volume,
         String volumeId,

@@ -19,8 +19,6 @@ import org.jspecify.annotations.Nullable;
 ///
 /// A rejected command throws an [IOException] whose message is complete. A command that starts long work returns once
 /// the request is stored, and the cluster completes it even if the caller ends; [VolumeStatus#settled] shows its end.
-///
-/// @hidden
 public class VolumeClient implements AutoCloseable {
     private static final Duration POLL_INTERVAL = Duration.ofMillis(100);
 

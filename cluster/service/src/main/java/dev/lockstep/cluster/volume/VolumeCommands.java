@@ -36,8 +36,6 @@ import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// The commands that create, show and change volumes.
-///
-/// @hidden
 public record VolumeCommands(
         LocalHost host, VolumeCreation creation, VolumeObserver observer, List<VolumeDependent> dependents) {
     private static final Duration IN_SYNC_TIMEOUT = Duration.ofSeconds(5);

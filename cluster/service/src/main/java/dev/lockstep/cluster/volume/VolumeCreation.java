@@ -29,8 +29,6 @@ import org.jspecify.annotations.Nullable;
 
 /// Creates volumes. A volume has an origin in the catalog until it is complete, and is deleted if its command ends
 /// first, so nothing stays half made. Thread-safe.
-///
-/// @hidden
 public final class VolumeCreation implements AutoCloseable {
     private static final Duration TIMEOUT = Duration.ofSeconds(60);
     private static final Duration REPORT_INTERVAL = Duration.ofMillis(500);

@@ -21,8 +21,6 @@ import java.util.Map;
 import java.util.stream.Stream;
 
 /// The command that deletes a volume, and its conditions, which the deletion of a guest shares.
-///
-/// @hidden
 public record VolumeDeletion(
         LocalHost host, VolumeCreation creation, VolumeObserver observer, List<VolumeDependent> dependents) {
     private static final Duration RETRY_INTERVAL = Duration.ofSeconds(1);

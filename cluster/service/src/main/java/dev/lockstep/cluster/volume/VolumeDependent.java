@@ -10,8 +10,6 @@ import java.util.Map;
 
 /// An upper layer whose objects depend on volumes. Its methods do no I/O, and a transaction may repeat them. A check
 /// objects with an [IOException] that gives the cause and the remedy.
-///
-/// @hidden
 public interface VolumeDependent {
     /// Whether it is overwriting a volume, which is therefore unavailable to other clients.
     default boolean isRestoring(Catalog catalog, String volume) {

@@ -9,8 +9,6 @@ import java.util.Set;
 ///
 /// On the volume's primary, [#setWriters] excludes the other hosts. On the user's host, [#setSupervised] keeps the
 /// user from continuing on a volume that has lost its writes.
-///
-/// @hidden
 public interface VolumeFence {
     /// Returns the hosts that may write to a volume if this host is its primary; otherwise empty. It does
     /// not block.

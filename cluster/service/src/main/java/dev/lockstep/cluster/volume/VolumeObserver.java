@@ -16,8 +16,6 @@ import java.util.Set;
 import java.util.function.Predicate;
 
 /// Asks the hosts for the state of one volume, for the commands that wait for their effect. Thread-safe.
-///
-/// @hidden
 public record VolumeObserver(LocalHost host, StatusSource statuses) {
     private static final Duration POLL_INTERVAL = Duration.ofMillis(100);
 

@@ -11,8 +11,6 @@ import java.util.function.Predicate;
 
 /// Reconciles a secondary with jobs, snapshots and dirty bitmaps. They assume that only writes change a disk, whereas
 /// a checkpoint changes the guest's view from below. The secondary in turn needs its three images to stay in place.
-///
-/// @hidden
 public final class CheckpointUsers {
     private CheckpointUsers() {}
 

@@ -80,8 +80,6 @@ public final class Replication implements AutoCloseable {
     }
 
     /// Creates a controller whose listener receives each change of a node's state, and must not block.
-    ///
-    /// @hidden
     public Replication(Graph graph, Function<String, @Nullable Node> names, Consumer<ReplicationStatus> listener) {
         this.graph = graph;
         this.names = names;
@@ -183,8 +181,6 @@ public final class Replication implements AutoCloseable {
 
     /// Checks the replicas that have joined a quorum, and reports those that have left one. Each primary also does
     /// that periodically.
-    ///
-    /// @hidden
     public void trackQuorums() {
         primaries().forEach(Primary::trackQuorum);
         long deadline = System.nanoTime() + CHECK_TIMEOUT.toNanos();

@@ -13,7 +13,6 @@ import org.jspecify.annotations.Nullable;
 /// @param error the fault and its remedy, or null
 /// @param isRedundant whether the guest's disk has a working replica, as far as this host can determine
 /// @param commitDoneBytes the progress of the last commit
-/// @hidden
 public record ReplicationStatus(
         String node,
         Mode mode,

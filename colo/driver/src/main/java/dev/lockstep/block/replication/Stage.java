@@ -3,8 +3,6 @@ package dev.lockstep.block.replication;
 import java.util.Locale;
 
 /// The life cycle of a `replication` node.
-///
-/// @hidden
 public enum Stage {
     /// Replication has not started.
     NEW,

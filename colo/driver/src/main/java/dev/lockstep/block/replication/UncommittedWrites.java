@@ -7,8 +7,6 @@ import dev.lockstep.block.qcow2.Qcow2Device;
 import dev.lockstep.block.qcow2.Qcow2Options;
 
 /// Protects the active and hidden disks of an unfinished failover from commands that create images.
-///
-/// @hidden
 public final class UncommittedWrites {
     private UncommittedWrites() {}
 

@@ -13,8 +13,6 @@ import java.util.stream.Stream;
 
 /// Detects a graph in which a guest's writes miss its `replication` node or the target disk. Comparing the disks does
 /// not find that, because they are equal at first.
-///
-/// @hidden
 public final class WritePath {
     /// The description of an export of a secondary's guest's disk. Primaries match it, so it must not change.
     private static final String GUEST_DISK = "the guest's disk on a COLO secondary";

@@ -47,8 +47,6 @@ import tools.jackson.databind.JsonNode;
 /// It takes one event at a time, installs the next state, and carries out the actions in order. It
 /// handles stores, claims, the clock and the answers to callers itself, and passes every other action to
 /// an [Executor].
-///
-/// @hidden
 public final class Actor implements MachineRunner, AutoCloseable {
     /// Carries out the actions that need the node's disks or its peer. All methods run on the actor's
     /// thread and must not block.

@@ -5,8 +5,6 @@ import java.util.concurrent.Executor;
 import java.util.concurrent.atomic.AtomicInteger;
 
 /// Counts the tasks that use a node's files, so that the node can close those after the last task. Thread-safe.
-///
-/// @hidden
 public final class BackgroundWork implements Executor {
     private final Executor threads;
     private final AtomicInteger pending = new AtomicInteger();

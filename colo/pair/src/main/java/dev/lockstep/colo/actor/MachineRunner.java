@@ -9,8 +9,6 @@ import java.util.function.Predicate;
 
 /// A running state machine, as the commands of a node use it. [Actor] runs one on threads, and a simulation on virtual
 /// time. Thread-safe.
-///
-/// @hidden
 public interface MachineRunner {
     /// Returns the current state.
     ReplicaState node();

@@ -16,7 +16,6 @@ import java.util.function.Supplier;
 /// Distinguishes a lost host from a node that is being restarted, by connecting to the peer's monitor.
 ///
 /// @param primary supplies the node that is to be fenced
-/// @hidden
 public record PeerProbe(Supplier<Optional<Peer>> primary) implements Fence.Probe {
     /// Allows for one lost SYN.
     private static final int HOST_TIMEOUT_MILLIS = 1500;

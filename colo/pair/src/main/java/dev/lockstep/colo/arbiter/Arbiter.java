@@ -9,8 +9,6 @@ import java.util.Optional;
 /// Allows at most one node of a pair to continue without its peer.
 ///
 /// Methods may be called from any thread. They block for seconds if the arbiter is unreachable.
-///
-/// @hidden
 public interface Arbiter extends AutoCloseable {
     /// The arbiter has rejected a claim.
     final class Refusal extends IOException {

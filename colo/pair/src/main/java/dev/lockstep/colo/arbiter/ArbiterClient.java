@@ -9,8 +9,6 @@ import tools.jackson.databind.JsonNode;
 import tools.jackson.databind.node.ObjectNode;
 
 /// One node's connection to etcd, for both protocols. Thread-safe.
-///
-/// @hidden
 public final class ArbiterClient implements StoreIdentity, AutoCloseable {
     final SharedEtcd shared;
     private final AtomicBoolean closed = new AtomicBoolean();

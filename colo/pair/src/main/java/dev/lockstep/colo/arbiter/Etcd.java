@@ -25,8 +25,6 @@ import tools.jackson.databind.node.ObjectNode;
 /// A client for etcd's v3 API through its JSON gateway. Thread-safe.
 ///
 /// Every failure, including a malformed response, is an [IOException].
-///
-/// @hidden
 public final class Etcd implements EtcdClient {
     private static final int PAGE_KEYS = 500;
     private static final int FORBIDDEN = 403;

@@ -21,8 +21,6 @@ import tools.jackson.databind.node.ObjectNode;
 /// etcd can lose a grant, for example when it is restored from a snapshot. Both nodes write back the
 /// newest grant that they have seen. A node that detects a loss rejects unforced claims until it has
 /// been in sync with its peer again.
-///
-/// @hidden
 public final class EtcdArbiter implements Arbiter {
     private static final String LEASE_ID = "ID";
 

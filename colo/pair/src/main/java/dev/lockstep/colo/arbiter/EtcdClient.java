@@ -9,12 +9,8 @@ import tools.jackson.databind.node.ObjectNode;
 
 /// etcd's v3 API in the form of its JSON gateway. [Etcd] reaches real members, and a simulation keeps the keys in
 /// memory. Every failure is an [IOException]. Thread-safe.
-///
-/// @hidden
 public interface EtcdClient extends AutoCloseable {
     /// Keeps a listener up to date with the keys that have a prefix.
-    ///
-    /// @hidden
     interface Mirror extends AutoCloseable {
         /// Waits until the listener has received every change up to a revision of etcd, and returns whether it has.
         boolean awaitRevision(long wanted, Duration timeout) throws IOException, InterruptedException;

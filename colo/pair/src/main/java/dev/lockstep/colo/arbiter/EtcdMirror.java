@@ -19,8 +19,6 @@ import tools.jackson.databind.JsonNode;
 ///
 /// A watch on a member that is cut off stays silent, so the mirror also asks etcd for its revision every 2 s. If the
 /// client has changed to another member by then, the watch follows it.
-///
-/// @hidden
 public final class EtcdMirror implements EtcdClient.Mirror {
     /// Receives the changes in order, on the mirror's thread. It must not block.
     public interface Listener {

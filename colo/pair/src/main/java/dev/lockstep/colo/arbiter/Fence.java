@@ -12,8 +12,6 @@ import org.slf4j.LoggerFactory;
 /// controller. Calls of [#isNeeded] and [#run] must not overlap.
 public final class Fence {
     /// What a probe finds at the address of a silent primary.
-    ///
-    /// @hidden
     public enum Finding {
         /// The host does not respond.
         NO_HOST,
@@ -26,8 +24,6 @@ public final class Fence {
     }
 
     /// Examines the peer. It returns within a few seconds.
-    ///
-    /// @hidden
     @FunctionalInterface
     public interface Probe {
         Finding examine() throws InterruptedException;
@@ -53,8 +49,6 @@ public final class Fence {
     }
 
     /// Creates a fence that spares a host whose node is restarted within `delay`.
-    ///
-    /// @hidden
     public Fence(String command, Duration delay, Probe probe) {
         this.command = command;
         this.delay = delay;
@@ -65,7 +59,6 @@ public final class Fence {
     /// and its node does not, this waits for up to the delay.
     ///
     /// @throws IOException if the command failed less than 5 s ago
-    /// @hidden
     public boolean isNeeded() throws IOException, InterruptedException {
         fenced = false;
         requireNoRecentFailure();
@@ -88,8 +81,6 @@ public final class Fence {
     }
 
     /// Whether the command has succeeded since the last call of [#isNeeded]. Any thread may call this.
-    ///
-    /// @hidden
     public boolean hasFenced() {
         return fenced;
     }
@@ -108,8 +99,6 @@ public final class Fence {
     }
 
     /// Runs the command like [#run()], with further environment variables.
-    ///
-    /// @hidden
     public void run(Map<String, String> environment) throws IOException, InterruptedException {
         requireNoRecentFailure();
         try {

@@ -12,8 +12,6 @@ import tools.jackson.databind.node.ArrayNode;
 import tools.jackson.databind.node.ObjectNode;
 
 /// Reads and replaces the membership records in etcd. A subclass sends the requests. Thread-safe.
-///
-/// @hidden
 public abstract class MembershipKeys {
     /// Returns the response to a linearizable range request.
     ///

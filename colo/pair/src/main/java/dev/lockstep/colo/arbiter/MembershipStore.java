@@ -9,8 +9,6 @@ import tools.jackson.databind.node.ObjectNode;
 
 /// The arbiter of a volume with members: its membership record at `lockstep/PAIR/members`, which changes only by
 /// compare-and-swap. Thread-safe.
-///
-/// @hidden
 public final class MembershipStore extends MembershipKeys {
     private final ArbiterClient client;
     private final SharedEtcd shared;

@@ -3,8 +3,6 @@ package dev.lockstep.colo.arbiter;
 import java.io.IOException;
 
 /// Identifies the etcd cluster that a node uses. Thread-safe.
-///
-/// @hidden
 public interface StoreIdentity {
     /// Returns what distinguishes the etcd cluster that was read last from all others; empty if that is unknown. It
     /// does not block.

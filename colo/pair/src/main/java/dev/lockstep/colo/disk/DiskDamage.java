@@ -23,8 +23,6 @@ import org.slf4j.LoggerFactory;
 ///
 /// Unlike a failed request, damage does not end when the disk works again. It is recorded in the state file before an
 /// image is extended or replaced, because the missing data then reads as zeroes.
-///
-/// @hidden
 public final class DiskDamage {
     private static final long INSPECTION_NANOS = TimeUnit.SECONDS.toNanos(5);
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");

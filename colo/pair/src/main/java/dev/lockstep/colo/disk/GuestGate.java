@@ -8,8 +8,6 @@ import dev.lockstep.block.graph.Gate;
 /// Behind it is, in turn: a device that rejects all requests; a secondary's active disk, if it has a checkpoint;
 /// and the primary's device. The state machine holds and releases the guest here. The gate is internal to one graph
 /// node, so no monitor command affects it.
-///
-/// @hidden
 public final class GuestGate {
     private final BlockDevice disk;
     private final Gate gate;

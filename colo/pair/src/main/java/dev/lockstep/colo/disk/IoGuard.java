@@ -3,8 +3,6 @@ package dev.lockstep.colo.disk;
 import dev.lockstep.block.BlockException;
 
 /// Runs local I/O that may hang, so that it times out and does not keep its caller from a handover.
-///
-/// @hidden
 @FunctionalInterface
 public interface IoGuard {
     /// Runs I/O without a time-out.

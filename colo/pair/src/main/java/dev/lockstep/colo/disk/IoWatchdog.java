@@ -8,8 +8,6 @@ import java.util.concurrent.ConcurrentHashMap;
 
 /// Finds local I/O that has exceeded its time-out. The I/O's own thread may be blocked in the kernel, so
 /// another thread polls. Thread-safe.
-///
-/// @hidden
 public final class IoWatchdog {
     /// How many time-outs an operation may last, however often it is extended.
     private static final int TIMEOUTS_MAX = 6;

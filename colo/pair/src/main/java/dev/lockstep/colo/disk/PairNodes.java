@@ -65,8 +65,6 @@ import org.slf4j.LoggerFactory;
 /// Other users can read the nodes and put nodes above them. Only the pair writes to them, because other writes
 /// would not be replicated. A primary allows filters between the guest and the pair. A secondary does not,
 /// because a checkpoint changes what its guest sees without a write that the filter could observe.
-///
-/// @hidden
 public final class PairNodes implements AutoCloseable {
     /// The node name of the peer's disk.
     private static final String REMOTE = "remote";
@@ -303,8 +301,6 @@ public final class PairNodes implements AutoCloseable {
     }
 
     /// Lifts the I/O limits, and lists the disks for a [dev.lockstep.block.Shutdown].
-    ///
-    /// @hidden
     public Map<String, Flushable> prepareStop() {
         parts().forEach(part -> ClientWrites.requireFlush(graph, part.edge()));
         return daemon.prepareStop();

@@ -4,8 +4,6 @@ import java.io.IOException;
 
 /// A copy of a running replica's files in another directory, which follows the replica's writes. It has no image under
 /// its final name until [#finish] has completed it. Thread-safe.
-///
-/// @hidden
 public interface ReplicaCopy extends AutoCloseable {
     /// Whether so little is left that [#finish] is brief. It does not block.
     ///

@@ -12,8 +12,6 @@ import java.util.stream.Collectors;
 
 /// The parts of a node's images that lie beyond the ends of their disks, as on a larger drive. They may hold a drive's
 /// former data, so a disk gains them only after they have been zeroed. Thread-safe.
-///
-/// @hidden
 public final class Surplus {
     /// A slow drive zeroes this much within a second.
     private static final long STEP_BYTES = 64 << 20;

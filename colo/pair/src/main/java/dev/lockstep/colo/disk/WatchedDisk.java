@@ -33,8 +33,6 @@ import org.jspecify.annotations.Nullable;
 /// A blocking request runs apart from its caller ([DiskCalls]), so that the caller can abandon it after the primary
 /// role has moved and can repeat it on the new primary. A write to the page cache may block too, and an event loop
 /// cannot abandon it. While the node has a successor, the fast path therefore declines every write.
-///
-/// @hidden
 public final class WatchedDisk {
     /// The most bytes that a test of the disk reads and writes back.
     private static final int TEST_BYTES = 64 << 10;

@@ -11,8 +11,6 @@ import java.util.Set;
 /// Applies the time-out of a [WatchedDisk] to a file of the checkpoint buffers, and closes that file.
 ///
 /// Discards and truncations have no time-out, because they free whole buffers in the background.
-///
-/// @hidden
 public final class WatchedFile extends FilterDevice implements Resizable {
     private final Gate file;
     private final WatchedDisk watch;

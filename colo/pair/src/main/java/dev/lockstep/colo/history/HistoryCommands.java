@@ -14,8 +14,6 @@ import java.util.List;
 import java.util.function.LongConsumer;
 
 /// The monitor commands with which the other members copy, verify and repair a member's snapshots. They keep no state.
-///
-/// @hidden
 public final class HistoryCommands {
     static final String PARTS = "x-history-parts";
     static final String READ_SEGMENT = "x-history-read-segment";

@@ -22,8 +22,6 @@ import java.util.function.Predicate;
 import java.util.stream.LongStream;
 
 /// Copies snapshots from another member, which may have either role.
-///
-/// @hidden
 public final class HistoryTransfer {
     /// About how many clusters of a snapshot one [#repair] tries.
     private static final int REPAIRS = 64;

@@ -20,8 +20,6 @@ import org.slf4j.LoggerFactory;
 
 /// Periodically inspects a journal's files, deletes its leftovers, and fetches its lost and suspect clusters from the
 /// other members. Thread-safe.
-///
-/// @hidden
 public final class JournalUpkeep {
     private static final long INTERVAL_NANOS = TimeUnit.SECONDS.toNanos(2);
 

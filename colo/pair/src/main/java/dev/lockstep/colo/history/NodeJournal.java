@@ -41,8 +41,6 @@ import org.jspecify.annotations.Nullable;
 ///
 /// It lies below every `DataPath` and lives as long as the node, so it sees every write in either role. A boundary has
 /// its ID as its name in the journal; an anchor's name has a prefix.
-///
-/// @hidden
 public final class NodeJournal implements AutoCloseable {
     private static final String ANCHOR = "anchor-";
 

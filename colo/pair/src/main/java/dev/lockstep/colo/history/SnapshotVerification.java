@@ -24,8 +24,6 @@ import java.util.TreeMap;
 ///
 /// [#survey] bounds the step. The images are then compared and repaired, because snapshots share their clusters, and
 /// [#compare] follows. The intact copies of a snapshot vote on each range that any member has saved.
-///
-/// @hidden
 public final class SnapshotVerification implements AutoCloseable {
     private static final int CLUSTER_BYTES = 4096;
 

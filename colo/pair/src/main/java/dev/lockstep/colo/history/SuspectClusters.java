@@ -19,8 +19,6 @@ import org.slf4j.LoggerFactory;
 ///
 /// Such a cluster is not saved, although it no longer matches its checksum. An outdated checksum looks the same, so
 /// the cluster is not recorded as lost. It is replaced when another member can read it.
-///
-/// @hidden
 public final class SuspectClusters {
     /// Bounds the memory, and the space that the copies take. A drive's write cache is smaller.
     private static final long BYTES_MAX = 512 << 20;

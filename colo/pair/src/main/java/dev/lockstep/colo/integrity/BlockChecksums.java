@@ -23,8 +23,6 @@ import java.util.Set;
 /// exports it beside its target, so that a resync sends only the blocks that differ.
 ///
 /// The checksum of a block that cannot be read is 32 zero bytes. It matches nothing, so the resync rewrites the block.
-///
-/// @hidden
 public final class BlockChecksums implements BlockDevice {
     /// What follows the name of a session's target in the name of this export. Another block size or hash function
     /// needs another name.

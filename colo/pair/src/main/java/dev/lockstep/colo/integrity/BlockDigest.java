@@ -8,7 +8,6 @@ import java.nio.ByteBuffer;
 /// system metadata may.
 ///
 /// @param bits the first 62 bits of the data's SHA-256, then a bit for "checked" and one for "readable"
-/// @hidden
 public record BlockDigest(long bits) {
     static final int BYTES = Long.BYTES;
 

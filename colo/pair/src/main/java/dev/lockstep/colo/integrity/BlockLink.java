@@ -5,8 +5,6 @@ import tools.jackson.databind.JsonNode;
 import tools.jackson.databind.node.ObjectNode;
 
 /// Runs commands on another node.
-///
-/// @hidden
 public interface BlockLink {
     JsonNode execute(String command, ObjectNode arguments) throws IOException, InterruptedException;
 }

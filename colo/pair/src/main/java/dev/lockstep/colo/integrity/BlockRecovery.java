@@ -27,8 +27,6 @@ import org.slf4j.LoggerFactory;
 /// Handles the blocks that fail their check on the primary or on one peer, as [BlockVerdict] decides.
 ///
 /// A range begins at a block, and its buffer at index 0. The caller has locked it in [OutOfSyncTracker#ranges].
-///
-/// @hidden
 public final class BlockRecovery {
     /// The number of overwritten blocks from which their offsets are no longer logged.
     private static final long LOGGED_BLOCKS_MAX = 10_000;

@@ -21,8 +21,6 @@ import tools.jackson.databind.node.ObjectNode;
 ///
 /// The reply to a heartbeat announces a waiting command. The primary then calls `x-block-relay`, which takes the result
 /// of one command and returns the next.
-///
-/// @hidden
 public final class BlockRelay implements BlockLink {
     private static final String RELAY = "x-block-relay";
 

@@ -36,8 +36,6 @@ import org.slf4j.LoggerFactory;
 ///
 /// The file's modification time shows until when the node has written to its images. Requests are thread-safe; the
 /// caller serialises the other methods.
-///
-/// @hidden
 public final class ChecksumMarks extends TrackingFilter implements Resizable {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
 

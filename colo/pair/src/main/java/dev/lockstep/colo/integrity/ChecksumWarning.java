@@ -4,5 +4,4 @@ package dev.lockstep.colo.integrity;
 ///
 /// @param text the cause, with the remedy
 /// @param disabled whether the node neither checks nor computes checksums until it is restarted
-/// @hidden
 public record ChecksumWarning(String text, boolean disabled) {}

@@ -7,8 +7,6 @@ import java.util.concurrent.TimeUnit;
 
 /// Whether a primary that has crashed still compares its disk before it serves, and the wait for the members that
 /// must vote. Without that wait, the first resync could overwrite one of two good copies. Thread-safe.
-///
-/// @hidden
 public final class CrashComparison {
     /// How long all resyncs together wait for members that do not return.
     private static final Duration TIMEOUT = Duration.ofSeconds(20);

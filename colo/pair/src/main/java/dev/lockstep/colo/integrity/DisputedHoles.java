@@ -13,8 +13,6 @@ import java.util.Map;
 
 /// Finds the holes of the primary that may be damage, during one resync. Skipping one would leave the target with a
 /// checked hole, which counts as proof against the member that has the data. Not thread-safe.
-///
-/// @hidden
 public final class DisputedHoles {
     private final LocalCopy local;
     private final Map<AttachedPeer, ExtentCursor> extents = new HashMap<>();

@@ -29,8 +29,6 @@ import org.jspecify.annotations.Nullable;
 /// Reads the primary's disk. A range that the disk cannot read is taken from another
 /// member and rewritten. If no member has a [BadBlock], only its reads fail. The disk counts as failed if the rewrite
 /// fails. A truncated or corrupt image is not rewritten, because the extent of its damage is unknown. Thread-safe.
-///
-/// @hidden
 public final class LocalCopy {
     /// A rewrite covers whole units of this size, because a disk would have to read the rest of a damaged one.
     private static final int UNIT_BYTES = 4096;

@@ -41,8 +41,6 @@ import org.slf4j.LoggerFactory;
 ///
 /// The filter lies directly on the image and lives as long as the node, so it sees every request in either role. A pair
 /// has [ChecksumMarks] above it. The methods that use the state file run at the start, or between two stores.
-///
-/// @hidden
 public final class NodeChecksums implements AutoCloseable {
     /// The system property that turns checksums off, for measurements.
     private static final String PROPERTY = "lockstep.checksums";

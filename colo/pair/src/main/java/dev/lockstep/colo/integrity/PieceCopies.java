@@ -25,8 +25,6 @@ import org.jspecify.annotations.Nullable;
 ///
 /// They come from each node's [ScrubDevice]. A peer of an earlier release sends its [BlockChecksums] instead, or else
 /// its data.
-///
-/// @hidden
 public final class PieceCopies {
     /// The largest piece. A guest's write to it waits while it is compared.
     public static final int BYTES_MAX = 1 << 20;

@@ -17,8 +17,6 @@ import java.util.stream.IntStream;
 ///
 /// The range has whole blocks, which are counted from its start, and the caller has locked it. Copy 0 is the primary's,
 /// and the peers' follow.
-///
-/// @hidden
 public final class RangeCopies {
     private final LocalCopy local;
     private final long offset;

@@ -17,8 +17,6 @@ import java.util.Set;
 ///
 /// A read succeeds only if every block matches its checksum. A write marks its blocks as lost, and each block of its
 /// data begins with the `BlockEvidence.proof`. Ranges begin at a block, and the primary keeps other writes away.
-///
-/// @hidden
 public final class RecoveryExport implements BlockDevice {
     /// What follows the name of a session's target in the name of this export.
     public static final String EXPORT_SUFFIX = "/recovery";

@@ -32,8 +32,6 @@ import java.util.function.Supplier;
 /// - A write of an offset and a length computes the missing checksums of that range. A flush makes them durable.
 /// - The same write at position 16 counts the range as repaired, after a vote against this node.
 /// - The same write at position 32 marks the range as undecided.
-///
-/// @hidden
 public final class ScrubDevice implements BlockDevice {
     /// What follows the name of a session's target in the name of this export. Another layout needs another name.
     public static final String EXPORT_SUFFIX = "/scrub-4k";

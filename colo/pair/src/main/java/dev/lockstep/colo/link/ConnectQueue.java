@@ -9,8 +9,6 @@ import java.util.concurrent.atomic.AtomicBoolean;
 
 /// Lets a few volumes at a time connect to a host, in the order of arrival. Hundreds of TLS handshakes at once would
 /// delay the heartbeats, and every lost session needs another handshake. Thread-safe.
-///
-/// @hidden
 public final class ConnectQueue {
     static final int TURNS_MAX = 8;
 

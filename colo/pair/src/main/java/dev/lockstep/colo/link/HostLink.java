@@ -39,8 +39,6 @@ import tools.jackson.databind.node.ObjectNode;
 ///
 /// The polls are heartbeats, which confirm their sessions individually, and the queries of forwarders. The link has
 /// a platform thread, so that a busy guest does not delay it. It reconnects by itself, and ends with its last poll.
-///
-/// @hidden
 public final class HostLink {
     /// Receives the outcomes of a poll, on the link's thread. No method blocks.
     public interface Listener {

@@ -3,8 +3,6 @@ package dev.lockstep.colo.link;
 import dev.lockstep.block.BlockException;
 
 /// Looks up the addresses of the other nodes. Thread-safe.
-///
-/// @hidden
 public interface MemberAddresses {
     /// Returns the addresses of a member.
     ///

@@ -21,7 +21,6 @@ import tools.jackson.databind.JsonNode;
 /// @param target its `--listen` address, with the pair's name as the export
 /// @param monitor its `--monitor` address
 /// @param volumeId the ID of the volume in a cluster; otherwise empty
-/// @hidden
 public record Peer(NbdUri target, Address monitor, PairTls tls, String volumeId) {
     /// Creates the addresses of a node outside a cluster.
     public Peer(NbdUri target, Address monitor, PairTls tls) {

@@ -21,8 +21,6 @@ import org.jspecify.annotations.Nullable;
 import tools.jackson.databind.JsonNode;
 
 /// Carries a node's requests to its peer or to the other members, and sends the heartbeat of each session of a primary.
-///
-/// @hidden
 public final class PeerConnection implements MemberAddresses, AutoCloseable {
     /// The node that owns the connection. Its methods are called from any thread.
     public interface Host {

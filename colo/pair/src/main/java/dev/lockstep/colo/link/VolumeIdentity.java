@@ -10,8 +10,6 @@ import java.util.function.Predicate;
 /// @param ownsHistory whether a membership record with this ID may be the volume's. It identifies the nodes of hosts
 ///     whose release names no volume ID. It does not block
 /// @param readOnly whether clients cannot change the volume, which holds for its whole life
-///
-/// @hidden
 public record VolumeIdentity(String id, Predicate<Nonce> ownsHistory, boolean readOnly) {
     /// The identity of a volume outside a cluster.
     public static final VolumeIdentity NONE = new VolumeIdentity("", _ -> true);

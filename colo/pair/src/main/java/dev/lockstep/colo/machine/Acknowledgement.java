@@ -8,7 +8,6 @@ import java.util.Set;
 ///
 /// @param holds whether nothing is acknowledged
 /// @param sessions the sessions whose peers must have completed the request, besides the local disk
-/// @hidden
 public record Acknowledgement(boolean holds, Set<Nonce> sessions) {
     /// The local disk has completed the request.
     public static final Acknowledgement LOCAL_ONLY = new Acknowledgement(false, Set.of());

@@ -8,8 +8,6 @@ import java.util.Set;
 ///
 /// A long action has a ticket, runs in the background, and ends in an [Event] with that ticket. The
 /// others complete before the next action begins. An event whose ticket is no longer awaited is ignored.
-///
-/// @hidden
 public sealed interface Action {
     /// Long: makes a record durable, after the baseline of the write-intent bitmap. Ends in
     /// [Event.Stored]. Stores run in order.

@@ -7,7 +7,6 @@ import java.util.Optional;
 /// @param text the sentence that the status shows
 /// @param order the command for this node that the text recommends
 /// @param warnsOfLoss whether the text says that following it may lose acknowledged writes
-/// @hidden
 public record Advice(String text, Optional<Order> order, boolean warnsOfLoss) {
     /// The refusal of a checkpoint in `sync` mode.
     public static final String NO_CHECKPOINTS =

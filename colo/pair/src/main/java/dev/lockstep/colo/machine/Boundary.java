@@ -1,12 +1,8 @@
 package dev.lockstep.colo.machine;
 
 /// An earlier state of a member's disk in its journal.
-///
-/// @hidden
 public record Boundary(Nonce id, Kind kind) {
     /// What a boundary can be used for.
-    ///
-    /// @hidden
     public enum Kind {
         /// A durable copy of a snapshot.
         SNAPSHOT,

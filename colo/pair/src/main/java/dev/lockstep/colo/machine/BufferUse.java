@@ -17,8 +17,6 @@ public record BufferUse(long bytes, long limitBytes) {
     }
 
     /// Returns the use after a checkpoint.
-    ///
-    /// @hidden
     public BufferUse emptied() {
         return new BufferUse(0, limitBytes);
     }

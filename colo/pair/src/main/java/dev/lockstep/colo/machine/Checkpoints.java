@@ -18,8 +18,6 @@ public record Checkpoints(Optional<Duration> every, OnFullBuffers onFullBuffers)
     }
 
     /// Whether a checkpoint is due this long after the last one.
-    ///
-    /// @hidden
     public boolean areDue(long nanosSince) {
         return every.isPresent() && nanosSince >= every.get().toNanos();
     }

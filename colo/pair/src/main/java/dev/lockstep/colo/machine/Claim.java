@@ -9,7 +9,6 @@ import java.util.Optional;
 /// @param history what both nodes hold
 /// @param role the node's role in that history
 /// @param node the ID of the node
-/// @hidden
 public record Claim(Identity history, Role role, Terms terms, Optional<Nonce> node) {
     /// Creates the claim of a release whose nodes have no IDs.
     public Claim(Identity history, Role role, Terms terms) {

@@ -10,7 +10,6 @@ import java.util.List;
 /// @param stamp grows while the volume is written; 0 if the disk has none
 /// @param lacksWritesOf the members that are known to have writes which this one lacks, whatever the membership record
 ///     shows
-/// @hidden
 public record CopyStatus(
         DiskState disk, boolean damaged, boolean crashed, boolean connected, long stamp, List<String> lacksWritesOf) {
     public CopyStatus {

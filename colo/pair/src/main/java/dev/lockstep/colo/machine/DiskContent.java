@@ -2,8 +2,6 @@ package dev.lockstep.colo.machine;
 
 /// What is known about the data on a node's disks. A disk is *unproven* if the node has no record for that storage, or
 /// if it was changed while the node was stopped and now looks blank.
-///
-/// @hidden
 public enum DiskContent {
     /// No disk is unproven, or the node has had a session or a promotion since its start.
     OWN,

@@ -3,8 +3,6 @@ package dev.lockstep.colo.machine;
 import java.util.Locale;
 
 /// The state of a node's own disk, independent of its role and of the connection to its peer.
-///
-/// @hidden
 public enum DiskState {
     /// The disk holds every acknowledged write.
     UP_TO_DATE,

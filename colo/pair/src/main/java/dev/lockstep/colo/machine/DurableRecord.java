@@ -10,7 +10,6 @@ import java.util.function.Function;
 /// @param open whether requests may have been in flight. It is set before the first write of a run, and
 ///     cleared only by a clean shutdown, after both disks were flushed
 /// @param volatileBuffers whether a restart loses the secondary's buffers, and the checkpoint with them
-/// @hidden
 public record DurableRecord(Standing standing, Identity identity, boolean open, boolean volatileBuffers) {
 
     /// Returns this record with another standing.

@@ -6,5 +6,4 @@ import java.util.Optional;
 ///
 /// @param name the member that the disk belongs to
 /// @param membership the newest membership record that the node has seen; empty while a pair is being converted
-/// @hidden
 public record Enrolment(String name, Optional<Membership> membership) {}

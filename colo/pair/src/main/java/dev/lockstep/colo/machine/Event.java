@@ -4,8 +4,6 @@ import java.util.List;
 import java.util.Optional;
 
 /// An input of the state machine. A node handles one event at a time.
-///
-/// @hidden
 
 public sealed interface Event {
     /// Whether this event is the outcome of the long action or the call with a ticket.

@@ -9,7 +9,6 @@ import java.util.List;
 ///     not resume, when a primary continues alone, and at a promotion
 /// @param ancestors the earlier generations, newest first
 /// @param epoch counts checkpoints, and never decreases
-/// @hidden
 public record Identity(Nonce pair, Nonce generation, List<Nonce> ancestors, long epoch) {
     /// The most ancestors that are kept, 1 KiB. A peer that has missed more generations is treated as unrelated.
     public static final int ANCESTORS_MAX = 64;

@@ -6,8 +6,6 @@ import java.util.Optional;
 ///
 /// Both nodes decide with the same records: the primary before it stores anything, and the secondary
 /// again before it accepts.
-///
-/// @hidden
 public sealed interface JoinDecision {
     /// The disks are equal: they have the same generation, and both nodes stopped cleanly.
     record Resume() implements JoinDecision {}

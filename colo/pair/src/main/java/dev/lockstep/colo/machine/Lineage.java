@@ -8,7 +8,6 @@ import java.util.stream.Stream;
 ///
 /// @param generations the disk's generation and its ancestors, newest first
 /// @param stamp the disk's last [Message.Stamp]; 0 if it has none
-/// @hidden
 public record Lineage(List<Nonce> generations, long stamp) {
     /// The upper 24 bits of the low half of a generation whose high half ends in a stamp. They are part of the state
     /// file and of the link protocol.

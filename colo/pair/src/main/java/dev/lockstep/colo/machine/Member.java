@@ -10,8 +10,6 @@ import java.util.regex.Pattern;
 /// @param monitor the address of its QMP monitor
 public record Member(String name, String listen, String monitor) {
     /// Stands for the other node of a pair, which has no name.
-    ///
-    /// @hidden
     public static final String PEER = "";
 
     private static final Pattern NAME = Pattern.compile("[A-Za-z0-9._:\\[\\]-]{1,253}");
@@ -32,8 +30,6 @@ public record Member(String name, String listen, String monitor) {
     }
 
     /// Returns the member with this name in a list, or else this one.
-    ///
-    /// @hidden
     public Member findIn(List<Member> members) {
         return members.stream().filter(it -> it.name.equals(name)).findFirst().orElse(this);
     }

@@ -9,7 +9,6 @@ import java.util.Optional;
 /// @param session the member's session, on the primary
 /// @param heardNanos when this node last heard the member
 /// @param error why the primary's last session with the member ended or did not begin
-/// @hidden
 public record MemberStatus(
         Member member,
         boolean primary,

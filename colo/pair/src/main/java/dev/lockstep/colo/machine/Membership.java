@@ -32,7 +32,6 @@ public record Membership(
     ///
     /// @param revertedAt the version of the record at which the last revert began or was abandoned; 0 for none
     /// @param revertTo the snapshot that the volume is being reverted to
-    /// @hidden
     public record Snapshots(long revertedAt, Optional<Nonce> revertTo) {}
 
     /// The most members that a volume keeps. One more is allowed as a newcomer, so that a replica can move.
@@ -99,8 +98,6 @@ public record Membership(
     }
 
     /// Returns the first record of a volume whose only copy is on `founder`.
-    ///
-    /// @hidden
     public static Membership first(String founder, List<Member> members, int minReplicas) {
         Set<String> others = members.stream()
                 .map(Member::name)
@@ -127,8 +124,6 @@ public record Membership(
     }
 
     /// Returns the next version, with another primary and in-sync set.
-    ///
-    /// @hidden
     public Membership next(String nextPrimary, Set<String> nextInSync) {
         return new Membership(
                 version + 1,
@@ -142,8 +137,6 @@ public record Membership(
     }
 
     /// Returns the next version, with a newcomer.
-    ///
-    /// @hidden
     public Membership adding(Member member) {
         List<Member> all = Stream.concat(members.stream(), Stream.of(member)).toList();
         Set<String> added = new TreeSet<>(newcomers);
@@ -152,8 +145,6 @@ public record Membership(
     }
 
     /// Returns the next version, with the addresses that a list has for its members; empty if none differs.
-    ///
-    /// @hidden
     public Optional<Membership> withAddresses(List<Member> addresses) {
         List<Member> next = members.stream().map(it -> it.findIn(addresses)).toList();
         return next.equals(members)
@@ -163,8 +154,6 @@ public record Membership(
     }
 
     /// Returns the next version, without a member.
-    ///
-    /// @hidden
     public Membership removing(String name) {
         List<Member> rest =
                 members.stream().filter(member -> !member.name().equals(name)).toList();
@@ -180,16 +169,12 @@ public record Membership(
     }
 
     /// Returns the next version, with other settings.
-    ///
-    /// @hidden
     public Membership setting(int nextMinReplicas, Set<String> nextWriters) {
         return new Membership(
                 version + 1, primary, members, inSync, newcomers, nextMinReplicas, nextWriters, snapshots);
     }
 
     /// Returns the next version, with another state of the snapshots.
-    ///
-    /// @hidden
     public Membership with(Snapshots next) {
         return new Membership(
                 version + 1, primary, members, inSync, newcomers, minReplicas, writers, Optional.of(next));
@@ -198,7 +183,6 @@ public record Membership(
     /// Whether a revert has been abandoned or replaced. Its completion leaves `revertedAt` as it is.
     ///
     /// @param intended the record that stored the revert to `id`, or one that followed at once
-    /// @hidden
     public boolean hasGivenUpRevert(Nonce id, Membership intended) {
         long began = intended.revertedAt();
         return revertedAt() != began
@@ -210,8 +194,6 @@ public record Membership(
     }
 
     /// Returns the snapshot that the volume is being reverted to.
-    ///
-    /// @hidden
     public Optional<Nonce> revertTo() {
         return snapshots.flatMap(Snapshots::revertTo);
     }

@@ -9,8 +9,6 @@ import java.util.Set;
 ///
 /// Each request is one command of the peer's monitor. It may arrive late, twice or never; the session,
 /// generation or epoch that it carries makes that harmless.
-///
-/// @hidden
 public sealed interface Message {
     /// A request.
     sealed interface Request extends Message {}

@@ -1,8 +1,6 @@
 package dev.lockstep.colo.machine;
 
 /// A node's mode and how it was chosen.
-///
-/// @hidden
 public record ModeChoice(Mode mode, Source source) {
     /// Where a mode came from.
     public enum Source {

@@ -5,8 +5,6 @@ import java.util.HexFormat;
 /// A random number of 128 bits that identifies a pair, a generation, a session, a process or a client group.
 ///
 /// The state machine draws none itself: each arrives in a [StepInput].
-///
-/// @hidden
 public record Nonce(long high, long low) {
     private static final int HEX_DIGITS = 32;
     private static final int HEX_DIGITS_HALF = 16;

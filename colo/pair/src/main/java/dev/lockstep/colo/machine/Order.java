@@ -5,8 +5,6 @@ import java.util.Optional;
 import java.util.Set;
 
 /// A command of an operator, a manager or a client.
-///
-/// @hidden
 public sealed interface Order {
     /// Takes a checkpoint.
     record Checkpoint() implements Order {}
@@ -19,8 +17,6 @@ public sealed interface Order {
 
     /// Keeps a member that is about to restart in the in-sync set for a limited time, so that writes wait for it. A
     /// secondary applies that if it is promoted meanwhile.
-    ///
-    /// @hidden
     record AwaitRestart(String member) implements Order {}
 
     /// Resynchronises the secondary that the link points at, while the guest runs.

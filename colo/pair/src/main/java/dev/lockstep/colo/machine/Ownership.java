@@ -7,7 +7,6 @@ import java.util.Optional;
 /// A group is the set of client connections of one host that acquired ownership together.
 ///
 /// @param term increases by at least one with each change of owner
-/// @hidden
 public record Ownership(long term, Nonce group) {
     /// Returns the ownership with the higher term; `ours` if the terms are equal.
     public static Optional<Ownership> newer(Optional<Ownership> ours, Optional<Ownership> theirs) {

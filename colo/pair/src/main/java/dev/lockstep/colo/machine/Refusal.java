@@ -4,7 +4,6 @@ package dev.lockstep.colo.machine;
 ///
 /// @param code what programs decide by
 /// @param reason a sentence for the operator of the node that asked
-/// @hidden
 public record Refusal(Code code, String reason) {
     /// The start of every refusal by a primary. Releases without codes match this text.
     public static final String PRIMARY_PREFIX = "the other side is a primary itself";

@@ -9,8 +9,6 @@ import java.util.Set;
 ///
 /// A state that a step has returned never changes, so any thread may read it. Each protocol has one implementation. A
 /// default method answers a question that concerns only the other protocol.
-///
-/// @hidden
 public interface ReplicaState {
     /// Returns what must have happened before a write or a flush is acknowledged.
     Acknowledgement acknowledgement();

@@ -1,8 +1,6 @@
 package dev.lockstep.colo.machine;
 
 /// Why a node changes its role.
-///
-/// @hidden
 public enum RoleChange {
     /// The node takes the role that it had before it was started, or that an operator gives to a new pair.
     START("start", "start"),

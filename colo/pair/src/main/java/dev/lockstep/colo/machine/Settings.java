@@ -8,7 +8,6 @@ package dev.lockstep.colo.machine;
 /// @param heartbeatTimeoutNanos how long the peer may be silent before it counts as lost
 /// @param arbitrated whether an arbiter decides which node continues without the other
 /// @param supervised whether a supervisor runs the pair's virtual machine (`lockstep vm`)
-/// @hidden
 public record Settings(
         ModeChoice mode,
         OnPeerLoss onPeerLoss,

@@ -1,8 +1,6 @@
 package dev.lockstep.colo.machine;
 
 /// The phases in which the members of a volume take a snapshot.
-///
-/// @hidden
 public enum SnapshotPhase {
     /// Each member creates the files of a new boundary.
     PREPARE,

@@ -1,8 +1,6 @@
 package dev.lockstep.colo.machine;
 
 /// What a supervised secondary knows about the guest process on its host.
-///
-/// @hidden
 public enum Standby {
     /// There is no guest process. A failover goes to the latest write.
     NONE,

@@ -2,8 +2,6 @@ package dev.lockstep.colo.machine;
 
 /// The role and disk state that a node stores in its [DurableRecord]. The constants' names are part of
 /// the state file's format.
-///
-/// @hidden
 public enum Standing {
     /// A primary whose peer has every acknowledged write.
     PAIRED(Role.PRIMARY),

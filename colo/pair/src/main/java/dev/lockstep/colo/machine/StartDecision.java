@@ -3,8 +3,6 @@ package dev.lockstep.colo.machine;
 import java.util.Optional;
 
 /// What a start command does with the stored state. `docs/design/stored-states.md` has the table.
-///
-/// @hidden
 public sealed interface StartDecision {
     /// Asks the secondary, and lets [JoinDecision] decide. Durable buffers from an earlier time as a
     /// secondary stay untouched until the record says that this node is the primary.

@@ -39,8 +39,6 @@ public enum State {
     }
 
     /// Whether a node may go from this state to `next`.
-    ///
-    /// @hidden
     public boolean mayBecome(State next) {
         return next == FAILED || successors().contains(next);
     }

@@ -15,7 +15,6 @@ import java.util.Optional;
 /// @param id identifies the node for the life of its state file
 /// @param leaseNanos see [Action.Store]; 0 if the release that stored the record did not store it
 /// @param grown whether another program has grown the disk, and may have modified it too
-/// @hidden
 public record StoredState(
         Optional<DurableRecord> record,
         DiskIdentity disk,

@@ -1,8 +1,6 @@
 package dev.lockstep.colo.machine;
 
 /// The intervals of the state machine, in nanoseconds of a monotonic clock.
-///
-/// @hidden
 public final class Timing {
     private static final long MILLI = 1_000_000;
 

@@ -4,8 +4,6 @@ package dev.lockstep.colo.machine;
 ///
 /// A generation that begins after a loss carries a mark in its number. The mark is stored and replicated with
 /// the history, so every host that learns of the generation, or of a descendant, also learns of the loss.
-///
-/// @hidden
 public enum WriteLoss {
     NONE(0),
     /// The writes since the last flush: the node crashed, or a write-back failed.

@@ -14,7 +14,6 @@ import tools.jackson.databind.node.ObjectNode;
 /// The base of the released entry points, which pass every call to a [ReplicaNode].
 ///
 /// @deprecated only the deprecated entry points extend it
-/// @hidden
 @Deprecated
 public abstract class DelegatingSide implements Side {
     private final ReplicaNode node;

@@ -6,8 +6,6 @@ import java.io.IOException;
 
 /// Supplies a part of a replica's data from elsewhere than its image, as the overlay of a clone does. It lies
 /// below replication and snapshots.
-///
-/// @hidden
 public interface ImageLayer {
     /// The image alone.
     ImageLayer NONE = new ImageLayer() {

@@ -19,8 +19,6 @@ import java.util.Set;
 
 /// A running replica of a volume with members, as the cluster's service uses it. The operations that [Side] has too
 /// are described there. Thread-safe.
-///
-/// @hidden
 public interface MemberNode {
     Status status();
 

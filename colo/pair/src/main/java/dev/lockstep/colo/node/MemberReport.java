@@ -20,7 +20,6 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @param resyncs returns the progress of a session's resync, if one is running
 /// @param nanos the present time, by the clock of the state machine
-/// @hidden
 public record MemberReport(ReplicaState node, Function<Nonce, Optional<Status.SyncProgress>> resyncs, long nanos) {
 
     /// Returns the members together with the integrity of this node's disk; null for a pair.

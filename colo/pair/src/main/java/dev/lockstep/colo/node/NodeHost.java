@@ -50,8 +50,6 @@ import tools.jackson.databind.node.ObjectNode;
 /// Each volume is an export of its name. It either has a replica on this host or is only attached, and its clients keep
 /// their connections when that changes. A client of the monitor selects a volume when it connects. All methods may be
 /// called from any thread. Operations on different volumes do not wait for each other.
-///
-/// @hidden
 public final class NodeHost implements Nodes {
     /// The configuration of a host.
     ///
@@ -87,8 +85,6 @@ public final class NodeHost implements Nodes {
             long downNanos) {}
 
     /// Receives the promotions of a host's replicas, on the replica's thread. It must not block.
-    ///
-    /// @hidden
     public interface PromotionListener {
         PromotionListener NONE = (_, _, _) -> {};
 

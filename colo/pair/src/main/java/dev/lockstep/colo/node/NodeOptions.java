@@ -274,8 +274,6 @@ public final class NodeOptions {
         }
 
         /// Sets the mode of a node that has no [#mode] and takes no checkpoints by itself.
-        ///
-        /// @hidden
         public Builder defaultMode(Mode mode) {
             defaultMode = mode;
             return this;
@@ -427,16 +425,12 @@ public final class NodeOptions {
         }
 
         /// Puts a layer directly on the image.
-        ///
-        /// @hidden
         public Builder imageLayer(ImageLayer imageLayer) {
             this.imageLayer = imageLayer;
             return this;
         }
 
         /// Sets what limits the space of the snapshots.
-        ///
-        /// @hidden
         public Builder snapshotSpace(SpaceGuard snapshotSpace) {
             this.snapshotSpace = snapshotSpace;
             return this;
@@ -498,8 +492,6 @@ public final class NodeOptions {
 
         /// Makes the node the storage of a supervised virtual machine. That implies `colo` mode and, unless
         /// others were set, buffers in memory. The export must be a Unix socket.
-        ///
-        /// @hidden
         public Builder supervised() {
             check(
                     mode == null || mode == Mode.COLO,

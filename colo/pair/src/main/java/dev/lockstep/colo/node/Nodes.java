@@ -22,15 +22,12 @@ import java.util.function.UnaryOperator;
 /// simulation in memory. Thread-safe.
 ///
 /// The queries and commands accept a `VolumeSelector`, which does not match another volume with the same name.
-///
-/// @hidden
 public interface Nodes extends AutoCloseable {
     /// What a replica runs on.
     ///
     /// @param state the path of its state file
     /// @param members where to look for the primary, until there is a membership record
     /// @param decorator wraps the image
-    /// @hidden
     record Setup(
             String volume,
             List<Member> members,
@@ -46,7 +43,6 @@ public interface Nodes extends AutoCloseable {
     ///
     /// @param image the path of the new raw image, in an empty directory
     /// @param space admits each write to the copy
-    /// @hidden
     record CopySetup(Path sourceImage, Path sourceState, Path image, SpaceGuard space) {}
 
     /// Starts a replica, and attaches its volume if necessary.

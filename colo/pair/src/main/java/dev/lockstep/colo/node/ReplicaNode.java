@@ -119,8 +119,6 @@ public final class ReplicaNode implements Side, MemberNode {
     }
 
     /// Builds something around a node that does not listen yet.
-    ///
-    /// @hidden
     @FunctionalInterface
     public interface Wrapper<T> {
         T wrap(ReplicaNode node) throws IOException;
@@ -128,8 +126,6 @@ public final class ReplicaNode implements Side, MemberNode {
 
     /// Starts a node as [#start(NodeOptions)] does, and returns what the wrapper has built. Commands that
     /// the wrapper adds are there for the monitor's first client.
-    ///
-    /// @hidden
     public static <T> T start(NodeOptions options, Wrapper<T> wrapper) throws IOException, InterruptedException {
         return start(options, null, wrapper);
     }
@@ -190,7 +186,6 @@ public final class ReplicaNode implements Side, MemberNode {
     /// Returns the node as the supervisor of a virtual machine uses it.
     ///
     /// @throws IllegalStateException if it was not configured with [NodeOptions.Builder#supervised]
-    /// @hidden
     public SupervisedNode supervised() {
         if (!options.settings.supervised()) {
             throw new IllegalStateException("the node was not configured for a supervisor");
@@ -199,8 +194,6 @@ public final class ReplicaNode implements Side, MemberNode {
     }
 
     /// Also exports a disk as a vhost-user-blk device, until the node is closed.
-    ///
-    /// @hidden
     public void serve(VhostUserSocket socket) throws IOException {
         executor.exports().serve(socket);
     }
@@ -273,7 +266,6 @@ public final class ReplicaNode implements Side, MemberNode {
         return verify(VerifyRequest.preferring(offset, preferred)).verified();
     }
 
-    /// @hidden
     @Override
     public VerifyStep verify(VerifyRequest request) throws IOException {
         awaitRunningPair();
@@ -298,51 +290,40 @@ public final class ReplicaNode implements Side, MemberNode {
         return actor.node().membership();
     }
 
-    /// @hidden
     @Override
     public Optional<String> damage() {
         return executor.damage().unrepaired();
     }
 
-    /// @hidden
     @Override
     public Optional<Integrity> integrity() {
         return executor.checksums().integrity();
     }
 
-    /// @hidden
     @Override
     public Optional<ChecksumWarning> checksumWarning() {
         return executor.checksums().warning();
     }
 
     /// Returns the state of every member; nothing for a pair.
-    ///
-    /// @hidden
     @Override
     public List<MemberStatus> members() {
         return actor.node().members();
     }
 
     /// Returns what this member's disk has; nothing for a pair.
-    ///
-    /// @hidden
     @Override
     public Optional<CopyStatus> copyStatus() {
         return actor.node().copyStatus();
     }
 
     /// Returns the snapshots of a member.
-    ///
-    /// @hidden
     @Override
     public ReplicaSnapshots snapshots() {
         return new NodeSnapshots(options.name, actor, executor.journal(), executor.damage());
     }
 
     /// Gives a running pair a membership record with its two nodes.
-    ///
-    /// @hidden
     public void convert() throws IOException, InterruptedException {
         change(new Order.Convert());
     }
@@ -373,7 +354,6 @@ public final class ReplicaNode implements Side, MemberNode {
         change(new Order.SetMinReplicas(count));
     }
 
-    /// @hidden
     @Override
     public void setAddresses(List<Member> members) throws IOException, InterruptedException {
         change(new Order.SetAddresses(members));

@@ -25,8 +25,6 @@ import java.util.concurrent.TimeUnit;
 /// attempt, and the next one needs a new ID. Some members may have committed the old one, so it needs a tombstone.
 ///
 /// The state machine carries out the operations of this class. A subclass adds those that read the journal.
-///
-/// @hidden
 public abstract class ReplicaSnapshots {
     /// The error of a revert that another command has ended. Its argument is the volume's name.
     public static final String ABANDONED =
@@ -37,14 +35,12 @@ public abstract class ReplicaSnapshots {
     /// @param sizeBytes the size of the volume when the snapshot was taken
     /// @param usedBytes the space of the blocks that were overwritten between this snapshot and the next
     /// @param lostBytes the size of the blocks that could not be read when they were overwritten
-    /// @hidden
     public record Held(Nonce id, long sizeBytes, long usedBytes, long lostBytes) {}
 
     /// What a revert would cost on this member.
     ///
     /// @param spaceBytes how much it allocates
     /// @param lostBytes how much it fills with zeroes, because the snapshot lacks the data
-    /// @hidden
     public record RevertNeeds(long spaceBytes, long lostBytes) {}
 
     /// How long a snapshot waits for its turn, and for enough members in sync.

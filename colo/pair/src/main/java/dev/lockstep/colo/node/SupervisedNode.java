@@ -15,8 +15,6 @@ import java.util.Objects;
 import java.util.Optional;
 
 /// A [ReplicaNode] as the supervisor of a virtual machine uses it. Thread-safe.
-///
-/// @hidden
 public final class SupervisedNode {
     private final NodeOptions options;
     private final NodeExecutor executor;

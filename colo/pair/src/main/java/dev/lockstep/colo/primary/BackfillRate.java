@@ -5,8 +5,6 @@ import java.time.Duration;
 import java.util.concurrent.atomic.AtomicLong;
 
 /// The rate at which the primaries of one host compute missing checksums, all together. Thread-safe.
-///
-/// @hidden
 public final class BackfillRate {
     /// The clock reading up to which the volumes have reserved their turns.
     private final AtomicLong reservedNanos = new AtomicLong(System.nanoTime());

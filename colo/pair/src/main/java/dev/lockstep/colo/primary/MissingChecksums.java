@@ -17,8 +17,6 @@ import java.util.Set;
 
 /// Makes the members compute the checksums that they lack, during one step of a verification. A new instance
 /// has no members. Not thread-safe.
-///
-/// @hidden
 public final class MissingChecksums {
     /// For each member's [ScrubDevice], the first offset of the step that lacks a checksum.
     private final Map<BlockDevice, Long> firstUnchecked = new LinkedHashMap<>();

@@ -6,8 +6,6 @@ import java.util.concurrent.TimeUnit;
 
 /// Measures how long the guest is held at a checkpoint, and how much of that its disks took to
 /// flush.
-///
-/// @hidden
 public final class Pauses {
     private volatile long begunNanos;
     private volatile long quietNanos;

@@ -47,8 +47,6 @@ import org.slf4j.LoggerFactory;
 /// Carries out a primary's actions on its [PairDevice] and on the guest's gate.
 ///
 /// The actor calls [#installed] and [#carryOut]. Long actions run on virtual threads and end in events.
-///
-/// @hidden
 public final class PrimaryExecutor implements AutoCloseable {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
     private static final long WARN_INTERVAL_NANOS = 1_000_000_000L;

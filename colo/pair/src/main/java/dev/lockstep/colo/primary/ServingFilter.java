@@ -17,8 +17,6 @@ import org.jspecify.annotations.Nullable;
 
 /// Holds a primary's reads while its peer may have been promoted, and reports failures of the write-intent
 /// bitmap as failures of the disk.
-///
-/// @hidden
 public final class ServingFilter extends TrackingFilter implements Abortable {
     private final PairDevice pair;
     private final Actor actor;

@@ -31,8 +31,6 @@ import java.util.stream.IntStream;
 /// the primary's, and the peers' follow. Blocks that are equal, or have been repaired, get their missing checksums.
 ///
 /// Ranges that are holes on all disks are skipped. That needs no lock, because a write of the guest reaches them all.
-///
-/// @hidden
 public final class Verification {
     /// The names of a pair's copies.
     static final String PRIMARY = "primary";

@@ -8,7 +8,6 @@ import java.util.Optional;
 /// @param repair whether to rewrite the copies that are wrong
 /// @param preferred the member whose copy is right where neither the checksums nor a vote decide
 /// @param dataBytesMax the step ends when it has read this much of each copy
-/// @hidden
 public record VerifyRequest(long offset, boolean repair, Voters voters, Optional<String> preferred, long dataBytesMax) {
     /// Returns the step in which only the stored checksums and the preferred member decide.
     public VerifyRequest withoutVote() {

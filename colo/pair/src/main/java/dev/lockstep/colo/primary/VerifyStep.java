@@ -7,7 +7,6 @@ import dev.lockstep.colo.Side;
 /// @param dataBytes how much of each copy was read
 /// @param repairedBytes the size of the ranges that were rewritten and flushed
 /// @param differingBytes the size of the ranges that still differ
-/// @hidden
 public record VerifyStep(Side.Verified verified, long dataBytes, long repairedBytes, long differingBytes) {
     /// Returns the size of the ranges of which no copy is readable. They do not count as differing.
     public long lostBytes() {

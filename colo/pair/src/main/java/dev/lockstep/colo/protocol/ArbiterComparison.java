@@ -23,8 +23,6 @@ import tools.jackson.databind.JsonNode;
 ///
 /// A primary sends the [ID of its store][StoreIdentity#storeId] before each join and after each change. A secondary
 /// claims the role only in that store. An empty ID is unknown, and differs from none. Thread-safe.
-///
-/// @hidden
 public final class ArbiterComparison {
     private static final String COMMAND = "colo-compare-arbiter";
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");

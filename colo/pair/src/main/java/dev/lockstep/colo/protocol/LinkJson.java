@@ -19,8 +19,6 @@ import tools.jackson.databind.node.ObjectNode;
 /// Converts the state machine's values to and from the JSON of the commands between nodes.
 ///
 /// Every reading method throws a [QmpException] for a missing or malformed member.
-///
-/// @hidden
 public final class LinkJson {
     private LinkJson() {}
 

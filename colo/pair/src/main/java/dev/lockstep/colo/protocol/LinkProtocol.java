@@ -46,8 +46,6 @@ import tools.jackson.databind.node.ObjectNode;
 ///
 /// Released nodes reject unknown arguments and ignore unknown members of a reply, so the protocol grows by
 /// new commands and new members of replies. A refusal ends with its code in square brackets.
-///
-/// @hidden
 public final class LinkProtocol {
     /// The heartbeat command.
     public static final String TICK = "colo-tick";

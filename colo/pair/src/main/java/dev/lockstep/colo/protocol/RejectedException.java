@@ -4,8 +4,6 @@ import dev.lockstep.colo.machine.Refusal;
 import java.io.IOException;
 
 /// A request of the peer that the state machine rejected.
-///
-/// @hidden
 public final class RejectedException extends IOException {
     private static final long serialVersionUID = 1;
 

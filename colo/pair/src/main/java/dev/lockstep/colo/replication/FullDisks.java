@@ -28,8 +28,6 @@ import org.jspecify.annotations.Nullable;
 /// write fails with `NO_SPACE` and its range is made equal on all disks, so that every session continues. That needs no
 /// space: a sector that is zero on a full disk is released on all disks, and every other sector is allocated there.
 /// If a full disk rejects even that, because its snapshots need space, all disks take its content.
-///
-/// @hidden
 public final class FullDisks {
     /// How much of a range is compared at a time.
     private static final int STEP_BYTES = 1 << 20;

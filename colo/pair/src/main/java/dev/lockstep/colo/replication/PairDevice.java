@@ -49,8 +49,6 @@ import java.util.Set;
 ///
 /// **Attaching.** A request reads the list of peers under both locks. A copy made under the second lock after
 /// [#attach] therefore misses nothing.
-///
-/// @hidden
 public final class PairDevice implements BlockDevice, Abortable, Tracking.Flusher {
     public final LocalCopy localCopy;
     public final FullDisks fullDisks;

@@ -15,8 +15,6 @@ import org.jspecify.annotations.Nullable;
 
 /// One request on several disks: started on every peer, run locally, then awaited on the peers. Failures are
 /// recorded, not thrown, and one does not stop the request on another disk. One thread at a time uses an instance.
-///
-/// @hidden
 public final class ReplicatedRequest {
     private final Operation operation;
     private final long offset;

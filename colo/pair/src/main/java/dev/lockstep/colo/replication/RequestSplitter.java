@@ -11,8 +11,6 @@ import java.util.concurrent.Semaphore;
 ///
 /// A checkpoint waits for the requests in flight, and the secondary must save what they overwrite. At
 /// most [#STEP_BYTES] of such requests are therefore in flight, and checkpoints fit between the steps.
-///
-/// @hidden
 public final class RequestSplitter extends FilterDevice {
     /// A step must finish well within the peer's I/O time-out. At 100 MB/s it takes a third of a
     /// second.

@@ -8,8 +8,6 @@ import java.util.function.BooleanSupplier;
 ///
 /// A guest at full speed dirties pages about as fast as a flush writes them back, so repeated flushes alone do not
 /// converge. The throttle delays the completion of each write. Thread-safe.
-///
-/// @hidden
 public final class WriteThrottle {
     /// A flush that takes less leaves nothing worth another round.
     private static final long QUICK_NANOS = TimeUnit.MILLISECONDS.toNanos(8);

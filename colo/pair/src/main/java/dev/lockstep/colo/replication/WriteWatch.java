@@ -4,8 +4,6 @@ import java.util.concurrent.atomic.AtomicReference;
 import org.jspecify.annotations.Nullable;
 
 /// Reports the next write or flush that completes, once. Thread-safe; costs a request one volatile read.
-///
-/// @hidden
 public final class WriteWatch {
     private final AtomicReference<@Nullable Runnable> listener = new AtomicReference<>();
 

@@ -31,8 +31,6 @@ import org.slf4j.LoggerFactory;
 ///
 /// Each disk gets a sparse raw image of these regions, and a list of their ranges. The list appears
 /// only when the image is complete.
-///
-/// @hidden
 public final class DivergedWrites {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
     private static final int PIECE_BYTES = 64 << 10;

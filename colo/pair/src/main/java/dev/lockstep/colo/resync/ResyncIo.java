@@ -33,8 +33,6 @@ import java.util.List;
 import org.jspecify.annotations.Nullable;
 
 /// Copies and compares ranges of the local disk and one peer's. The guest's writes to a range wait meanwhile.
-///
-/// @hidden
 public final class ResyncIo {
     /// How many clusters [#copyBack] compares at a time: 1 MiB.
     private static final int COPY_BACK_CLUSTERS = 16;

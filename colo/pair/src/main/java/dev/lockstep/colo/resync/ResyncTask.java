@@ -41,8 +41,6 @@ import org.slf4j.LoggerFactory;
 ///
 /// The copy ascends, and every second both disks are flushed. In a pair, what it has passed is then cleared in the
 /// tracker and in the write-intent bitmap, so that an interrupted resync resumes there.
-///
-/// @hidden
 public final class ResyncTask {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
 

@@ -9,8 +9,6 @@ import java.util.concurrent.locks.LockSupport;
 ///
 /// A surviving secondary accepts writes as soon as it is attached. Its resync can therefore wait, and leave the CPU to
 /// the volumes that do not serve yet. Thread-safe.
-///
-/// @hidden
 public final class SessionBurst {
     /// The bursts of all volumes in this process.
     public static final SessionBurst SHARED = new SessionBurst();

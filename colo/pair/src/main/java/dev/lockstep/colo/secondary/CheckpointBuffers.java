@@ -25,8 +25,6 @@ import org.slf4j.LoggerFactory;
 ///
 /// **Threads.** [#prepare], [#commit] and [#settle] block. The other methods return at once and must not be
 /// called concurrently.
-///
-/// @hidden
 public final class CheckpointBuffers {
     /// Reopens the disk behind its gate, at which requests wait meanwhile.
     interface Renewal {

@@ -38,8 +38,6 @@ import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /// Carries out a secondary's actions on its replication target and its buffers.
-///
-/// @hidden
 public final class SecondaryExecutor implements SecondaryStack.Listener, AutoCloseable {
     /// The parts of the node that outlive an executor.
     ///

@@ -14,8 +14,6 @@ import java.util.List;
 /// The replication target of a secondary: its disk, its checksums, and its entries for scrubs and repairs, as exports
 /// for the current session. Their names contain the session's number, so only the primary that has joined can open
 /// them.
-///
-/// @hidden
 public final class TargetExports implements Exports {
     private final String name;
     private volatile List<Export> current = List.of();

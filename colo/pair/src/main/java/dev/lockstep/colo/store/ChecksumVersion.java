@@ -6,7 +6,6 @@ import java.util.Optional;
 ///
 /// @param label the state file's sequence number when the process opened or closed the checksum file
 /// @param serial the checksum file's own number, which grows with each sync of new content
-/// @hidden
 public record ChecksumVersion(long label, long serial) {
     /// Parses the value of the state file's line `checksums`.
     ///

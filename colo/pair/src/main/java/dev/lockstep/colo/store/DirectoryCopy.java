@@ -36,8 +36,6 @@ import org.slf4j.LoggerFactory;
 /// has stopped. Each copy is synced and read back. One thread at a time may use it.
 ///
 /// A segment is copied again if its size or its modification time has changed, as they do when it is sealed.
-///
-/// @hidden
 public final class DirectoryCopy {
     /// A younger file may be written again without a change of its modification time.
     private static final Duration AGE_MIN = Duration.ofSeconds(2);

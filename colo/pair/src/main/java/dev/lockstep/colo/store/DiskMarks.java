@@ -39,8 +39,6 @@ import org.jspecify.annotations.Nullable;
 /// numbers may change at a reboot, so the caller of a comparison removes them from the lock file's lines. When a node
 /// stops, it also records each file's modification time, which shows a change of content in place. A disk never
 /// shrinks, so one that is smaller than its recorded size is damaged.
-///
-/// @hidden
 public final class DiskMarks {
     /// The start of a line with a modification time and a virtual size. These lines come last.
     static final String STOPPED = "stopped ";

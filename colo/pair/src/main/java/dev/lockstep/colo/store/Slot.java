@@ -58,7 +58,6 @@ import java.util.stream.Collectors;
 /// @param sizes the size in bytes of each disk whose image does not show it, by the disk's name
 /// @param storage the [DiskMarks#digests] of the disks that a record has last described. They show which storage the
 ///     node may overwrite when its lock file is lost or damaged, or describes no disk
-/// @hidden
 public record Slot(
         long sequence,
         DurableRecord record,

@@ -38,8 +38,6 @@ import org.jspecify.annotations.Nullable;
 ///
 /// One thread at a time may use it. After a failed store every later one fails, because the file's content
 /// is unknown until the next start reads it.
-///
-/// @hidden
 public final class StateFile implements AutoCloseable {
     private final Path path;
     private final LockFile lockFile;
@@ -261,8 +259,6 @@ public final class StateFile implements AutoCloseable {
     }
 
     /// Returns the marks that the disks had at the start.
-    ///
-    /// @hidden
     public DiskMarks foundMarks() {
         return foundMarks;
     }

@@ -11,8 +11,6 @@ import org.jspecify.annotations.Nullable;
 
 /// One attachment of a peer: its gate, and whether it has been lost. A peer that returns has a new session, and gets a
 /// new instance.
-///
-/// @hidden
 public final class AttachedPeer {
     public final Nonce session;
     public final Gate gate;

@@ -13,7 +13,6 @@ import java.util.function.Supplier;
 /// @param unreported the same disk, for reads whose errors a rewrite may cure
 /// @param snapshots the journal below the disk, if it has one
 /// @param checksums supplies the filter on the image, if it has one
-/// @hidden
 public record LocalDisk(
         Gate gate,
         Gate unreported,

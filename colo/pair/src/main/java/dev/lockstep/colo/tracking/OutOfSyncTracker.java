@@ -32,8 +32,6 @@ import org.jspecify.annotations.Nullable;
 /// [Tracking], which is a [PairTracking] until [#useMembers] converts it to a [MemberTracking].
 ///
 /// Regions are handled in runs, so the cost follows the number of runs and not the size of the disk.
-///
-/// @hidden
 public final class OutOfSyncTracker implements MarkedBytes, AutoCloseable {
     /// The granularity of tracking and resync.
     public static final int CLUSTER_BYTES = 64 << 10;

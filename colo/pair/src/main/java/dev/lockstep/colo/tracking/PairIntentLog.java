@@ -26,8 +26,6 @@ import org.slf4j.LoggerFactory;
 ///
 /// Its note begins with a label (8 bytes, big-endian), which grows with each run and each clean stop. The state file
 /// repeats the label, so that an older bitmap is recognised.
-///
-/// @hidden
 public final class PairIntentLog implements AutoCloseable {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
 

@@ -6,8 +6,6 @@ import dev.lockstep.block.quorum.QuorumEvent.Operation;
 
 /// Receives the failures of a `PairDevice`. Its methods run on the threads of requests and must not
 /// block.
-///
-/// @hidden
 public interface PairListener {
     /// A request that failed; a flush has no range.
     record Failure(Operation operation, long offset, long length, BlockException cause) {

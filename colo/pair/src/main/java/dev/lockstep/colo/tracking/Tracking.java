@@ -14,8 +14,6 @@ import java.util.function.Consumer;
 /// The part of an [OutOfSyncTracker] that depends on the protocol. Thread-safe.
 ///
 /// The methods with a default concern only one protocol, and do nothing in the other.
-///
-/// @hidden
 public sealed interface Tracking extends MarkedBytes permits PairTracking, MemberTracking {
     /// The properties of a protocol that the data path follows.
     ///

@@ -21,8 +21,6 @@ import tools.jackson.databind.JsonNode;
 import tools.jackson.databind.node.ObjectNode;
 
 /// Serves the volume of a pair on a host that has no disk, as `lockstep colo attach` does.
-///
-/// @hidden
 public final class AttachedVolume implements AutoCloseable {
     /// The client time-out with which requests wait for as long as a primary holds them. The start waits two minutes.
     public static final Duration NO_TIMEOUT = Duration.ofNanos(Long.MAX_VALUE);

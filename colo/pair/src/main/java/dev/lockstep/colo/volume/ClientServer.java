@@ -16,8 +16,6 @@ import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
 /// The exports of one volume for a host's clients. It knows its connections, so that it can count and end them.
-///
-/// @hidden
 public final class ClientServer implements Exports {
     /// Follows the name of a [reserved][SharedServer#setReservations] volume, for the client that may use it.
     public static final String RESERVED = "/reserved";

@@ -9,8 +9,6 @@ import java.util.concurrent.ConcurrentHashMap;
 
 /// The failed requests that a supervised volume repeats instead of reporting them, because QEMU would pass the error
 /// on to its guest. Thread-safe; no method blocks.
-///
-/// @hidden
 public final class FailureHold {
     /// The pause before a held request is sent again.
     public static final Duration RETRY_INTERVAL = Duration.ofSeconds(1);

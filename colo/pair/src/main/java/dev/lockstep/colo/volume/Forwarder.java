@@ -22,8 +22,6 @@ import org.slf4j.LoggerFactory;
 /// The candidates follow the membership that the local node or any candidate reports. Each [Candidate] is polled,
 /// and the poll is also the heartbeat of the route: when the primary stops answering or serving, the route's
 /// connections are closed, so that its requests wait for the next route.
-///
-/// @hidden
 public final class Forwarder implements AutoCloseable {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
 

@@ -35,8 +35,6 @@ import tools.jackson.databind.node.ObjectNode;
 ///
 /// It outlives the host's replica, so clients keep their connections when one is added or removed. Without a replica
 /// it forwards all requests. Thread-safe.
-///
-/// @hidden
 public final class HostVolume implements ServedVolume {
     /// The node of the volume on this host. No method blocks.
     public interface Replica {

@@ -36,8 +36,6 @@ import org.jspecify.annotations.Nullable;
 /// and admits the writes of one channel at a time.
 ///
 /// An instance lasts until the node is demoted or its disks are resized.
-///
-/// @hidden
 public final class PrimaryVolume implements Route, AutoCloseable {
     /// The exports through which another host reads or writes.
     ///

@@ -15,8 +15,6 @@ import java.util.Set;
 import java.util.concurrent.atomic.AtomicReference;
 
 /// The two exports of a read-only volume: a read-only one under its name, and one that ends in [#UNCHANGED].
-///
-/// @hidden
 public final class ReadOnlyExports {
     /// Follows the volume's name for an export that accepts a write only if the volume already has that data, or has
     /// lost the block. QEMU can switch a running drive to it with a mirror job, which needs a writable target.

@@ -13,8 +13,6 @@ import org.slf4j.LoggerFactory;
 
 /// Follows a configuration in which every member has a new address. The members could otherwise not reach each other
 /// to elect a primary, which alone can correct the membership record.
-///
-/// @hidden
 public record Renumbering(Actor actor, Forwarder forwarder, List<Member> configured) {
     private static final Duration RETRY_INTERVAL = Duration.ofSeconds(5);
 

@@ -6,8 +6,6 @@ import dev.lockstep.colo.machine.Nonce;
 import java.util.List;
 
 /// A way to the primary's disks, valid until that primary stops serving or cannot be reached.
-///
-/// @hidden
 public interface Route {
     /// A channel on which one client group writes.
     ///

@@ -9,8 +9,6 @@ import java.util.Optional;
 import org.jspecify.annotations.Nullable;
 
 /// A volume as the clients on one host use it. No method blocks. Thread-safe.
-///
-/// @hidden
 public interface ServedVolume {
     VolumeIdentity identity();
 

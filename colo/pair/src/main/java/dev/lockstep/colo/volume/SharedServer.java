@@ -23,8 +23,6 @@ import org.jspecify.annotations.Nullable;
 
 /// An NBD server that volumes join and leave while it runs. The part of an export's name before the first slash
 /// selects the volume. Thread-safe.
-///
-/// @hidden
 public final class SharedServer {
     private static final int EVENT_LOOPS_MAX = 8;
 

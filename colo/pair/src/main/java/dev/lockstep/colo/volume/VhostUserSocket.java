@@ -8,7 +8,6 @@ import java.util.List;
 /// Where one disk of a volume is exported as a vhost-user-blk device.
 ///
 /// @param disk the name of the disk; empty if the volume has only one
-/// @hidden
 public record VhostUserSocket(String disk, Path path) {
     /// Parses `[DISK=]PATH`.
     public static VhostUserSocket parse(String text) {

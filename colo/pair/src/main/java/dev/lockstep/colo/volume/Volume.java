@@ -36,8 +36,6 @@ import org.slf4j.LoggerFactory;
 /// when the time-out expires, or when the new primary lacks writes that this host has acknowledged.
 /// If it may lack only unflushed writes, they are [read back][UnflushedWrites] first. All methods are
 /// thread-safe.
-///
-/// @hidden
 public final class Volume implements AutoCloseable {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
 

@@ -27,8 +27,6 @@ import tools.jackson.databind.node.ObjectNode;
 
 /// The monitor commands with which another host finds the primary and acquires the volume. The data then
 /// travels over NBD, to the exports `PAIR/TOKEN/DISK` of the primary's `--listen` address.
-///
-/// @hidden
 public final class VolumeProtocol {
     static final String QUERY = "colo-query-volume";
     static final String ACQUIRE = "colo-acquire-volume";

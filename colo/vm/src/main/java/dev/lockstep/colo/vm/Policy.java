@@ -16,8 +16,6 @@ import java.util.Optional;
 /// The pair decides which host runs the guest. The policy adds one rule: while the secondary could take
 /// over with a standby guest, the primary neither releases output without a checkpoint nor boots another
 /// guest.
-///
-/// @hidden
 public final class Policy {
     /// A step of the supervisor.
     public enum Decision {

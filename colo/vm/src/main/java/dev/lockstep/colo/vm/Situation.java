@@ -13,7 +13,6 @@ import java.util.Optional;
 /// @param protectionWanted false after `vm unprotect`
 /// @param stopping whether the supervisor was asked to stop
 /// @param retryDue whether the delay after a failed start or a failed protection has passed
-/// @hidden
 public record Situation(
         ReplicaState node,
         long nanos,

@@ -39,8 +39,6 @@ import tools.jackson.databind.node.ObjectNode;
 ///
 /// One platform thread asks the [Policy] for the next step and carries it out. That thread starts every
 /// QEMU, which the kernel kills when the thread or the process ends. All methods are thread-safe.
-///
-/// @hidden
 public final class Supervisor implements AutoCloseable {
     private static final Logger LOG = LoggerFactory.getLogger("dev.lockstep.state.vm");
 

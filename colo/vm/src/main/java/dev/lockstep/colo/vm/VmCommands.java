@@ -11,7 +11,6 @@ import tools.jackson.databind.JsonNode;
 /// The QMP commands that a supervisor adds to the monitor of its node.
 ///
 /// @param supervisor is called only when a command runs
-/// @hidden
 public record VmCommands(Supplier<Supervisor> supervisor) {
     private record Failover(
             @Argument(value = "Promote the node even if data may be lost.", otherwise = "false")

@@ -14,7 +14,6 @@ import java.util.List;
 /// @param guestTimeout how long a QEMU or a checkpoint may make no progress
 /// @param shutdownTimeout how long a guest has to power off when the supervisor stops
 /// @param buffersOutput whether outgoing network frames wait for the next checkpoint
-/// @hidden
 public record VmOptions(
         List<String> command,
         Path directory,

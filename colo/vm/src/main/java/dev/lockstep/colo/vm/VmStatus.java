@@ -16,7 +16,6 @@ import org.jspecify.annotations.Nullable;
 /// @param checkpoints the recent checkpoints, on the primary of a protected guest
 /// @param retryMs the time until the next attempt to protect the guest, after one has failed
 /// @param warnings what a failover may lose or repeat with this configuration
-/// @hidden
 public record VmStatus(
         String name,
         String role,

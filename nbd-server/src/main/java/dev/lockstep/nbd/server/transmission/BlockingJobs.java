@@ -1,8 +1,6 @@
 package dev.lockstep.nbd.server.transmission;
 
 /// An event loop whose threads can execute blocking work, and are replaced if they hang.
-///
-/// @hidden
 public interface BlockingJobs {
     /// Runs a step directly after the current event or task, when no code of Netty is on the stack.
     void defer(Runnable step);

@@ -5,8 +5,6 @@ import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
 /// Selects the requests into which a server injects faults. Called on the event loop.
-///
-/// @hidden
 public interface FaultSource {
     /// Returns the listener for the headers of all requests, or null if there is none.
     @Nullable

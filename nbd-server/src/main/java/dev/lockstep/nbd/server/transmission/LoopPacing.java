@@ -78,8 +78,6 @@ public final class LoopPacing implements SelectStrategy {
     }
 
     /// Creates the pacing of a server that may be replicated. Such a server polls only after short requests.
-    ///
-    /// @hidden
     public LoopPacing(Duration spin, boolean isReplicated) {
         this.isReplicated = isReplicated;
         spinner = isReplicated ? new Spinner(spin) : Spinner.afterEveryRequest(spin);

@@ -87,7 +87,6 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
     }
 
     /// @param serverBytes the bytes held by the requests of all connections of the server
-    /// @hidden
     public TransmissionHandler(
             Client connection,
             Channel channel,
@@ -117,8 +116,6 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
     }
 
     /// Executes writes and flushes as [dev.lockstep.nbd.Exports#isReplica] describes.
-    ///
-    /// @hidden
     public void serveReplica() {
         slowPath.dispatcher.isReplica = true;
     }
@@ -126,7 +123,6 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
     /// Accepts the [SiteCommand]s.
     ///
     /// @param sites returns the site of the image that is exported at present, or null
-    /// @hidden
     public void offerSite(Supplier<@Nullable ImageSite> sites) {
         rules.hasSite = true;
         closing.site = new SiteSession(sites, channel);

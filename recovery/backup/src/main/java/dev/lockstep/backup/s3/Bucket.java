@@ -30,8 +30,6 @@ import org.jspecify.annotations.Nullable;
 /// A request that is throttled, fails on the server or loses its reply is repeated with exponential backoff. A
 /// conditional write carries a random ID, by which a repeated write recognizes its own first attempt. An
 /// interrupt ends an operation with an [InterruptedIOException], and stays set.
-///
-/// @hidden
 public final class Bucket {
     private static final int ATTEMPTS = 11;
 

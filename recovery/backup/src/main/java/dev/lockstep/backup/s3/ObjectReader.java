@@ -14,8 +14,6 @@ import java.util.Set;
 /// Opens objects as read-only devices that read ranges. Thread-safe.
 ///
 /// Tables and compressed clusters are read in small pieces that lie close together, so the devices share a cache.
-///
-/// @hidden
 
 public final class ObjectReader {
     private static final int BLOCK_BYTES = 256 << 10;

@@ -7,8 +7,6 @@ import java.security.MessageDigest;
 import java.security.NoSuchAlgorithmException;
 
 /// The body of a request, which can be sent repeatedly.
-///
-/// @hidden
 public record Payload(long length, Writer writer) {
     static final Payload EMPTY = of(new byte[0]);
 

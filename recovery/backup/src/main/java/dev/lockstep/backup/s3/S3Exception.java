@@ -6,8 +6,6 @@ import java.io.IOException;
 import java.util.regex.Pattern;
 
 /// A server's rejection of a request. The message has the server's text, the cause and the remedy.
-///
-/// @hidden
 public final class S3Exception extends IOException {
     private static final long serialVersionUID = 1L;
 

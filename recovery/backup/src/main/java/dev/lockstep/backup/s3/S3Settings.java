@@ -14,7 +14,6 @@ import org.jspecify.annotations.Nullable;
 /// @param certificates the trusted certificate authorities in PEM; null for those of the JDK
 /// @param addressingStyle `virtual` to put the bucket's name in the host name, or `path`. With null or `auto`, only
 ///     Amazon S3 is addressed by host name
-/// @hidden
 public record S3Settings(
         @Nullable String endpoint,
         String region,

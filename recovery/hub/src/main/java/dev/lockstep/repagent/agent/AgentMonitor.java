@@ -17,8 +17,6 @@ import org.jspecify.annotations.Nullable;
 import tools.jackson.databind.JsonNode;
 
 /// Creates the QMP monitor of `lockstep agent`. `docs/qmp.md` lists its commands.
-///
-/// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public final class AgentMonitor {
     private record Resize(

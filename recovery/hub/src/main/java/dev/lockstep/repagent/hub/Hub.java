@@ -76,8 +76,6 @@ public final class Hub implements AutoCloseable {
     }
 
     /// The TCP listeners that admit only the hub's user and root, because the operator has given them no address.
-    ///
-    /// @hidden
     public record OwnUserOnly(boolean agents, boolean exports) {}
 
     /// Opens the machines in the directory and starts to listen.
@@ -86,8 +84,6 @@ public final class Hub implements AutoCloseable {
     }
 
     /// Starts a hub as [#start(HubOptions)] does, with listeners that may be private.
-    ///
-    /// @hidden
     public static Hub start(HubOptions options, OwnUserOnly ownUserOnly) throws IOException {
         Hub hub = new Hub(options);
         boolean done = false;

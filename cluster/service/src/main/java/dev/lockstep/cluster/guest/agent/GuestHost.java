@@ -14,7 +14,6 @@ import java.util.Optional;
 /// What guests use of a host's service.
 ///
 /// @param export the NBD socket, which must have the same path on all hosts
-/// @hidden
 public record GuestHost(String name, Address export, VolumeFence volumes, Peers monitors, Libvirt libvirt) {
     Path socket() throws IOException {
         if (export instanceof Address.Unix(Path path)) {

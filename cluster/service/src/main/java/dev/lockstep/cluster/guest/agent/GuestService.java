@@ -51,8 +51,6 @@ import tools.jackson.databind.node.ObjectNode;
 ///
 /// One loop applies the rules to the cached catalog and the cached list of active domains. Only if that
 /// yields an action does a [GuestAgent] consult etcd and libvirt, so idle guests cause no requests to etcd.
-///
-/// @hidden
 public final class GuestService implements AutoCloseable {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.guest");
     private static final Duration LEAVE_TIMEOUT = Duration.ofSeconds(10);

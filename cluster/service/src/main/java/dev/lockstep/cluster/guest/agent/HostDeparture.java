@@ -26,8 +26,6 @@ import org.slf4j.LoggerFactory;
 ///
 /// The other hosts take the guests as in a drain. The request is in each guest's record, and not in the host's mode,
 /// so nothing has to be undone after the boot, and a guest whose volumes need this host can stay.
-///
-/// @hidden
 public final class HostDeparture {
     private static final Logger LOG = LoggerFactory.getLogger("dev.lockstep.state.guest");
     private static final Duration POLL_INTERVAL = Duration.ofMillis(500);

@@ -25,8 +25,6 @@ import java.util.TreeMap;
 import java.util.TreeSet;
 
 /// Examines which guests this host can start, and publishes its [Readiness]. One thread at a time uses it.
-///
-/// @hidden
 public final class HostSurvey {
     private final GuestHost host;
     private final GuestCatalog catalog;

@@ -19,7 +19,6 @@ import java.util.stream.Stream;
 /// @param volumes the volumes that the domain writes to, ordered by name
 /// @param restartAfterSeconds how long the guest's host must be away before another host takes the guest
 /// @param media the volumes and snapshots that the domain or its instance only reads, such as ISO images
-/// @hidden
 public record Definition(
         String name,
         String uuid,

@@ -15,7 +15,6 @@ import java.util.stream.Stream;
 /// A `<disk>` or the `<nvram>` of a [DomainXml]. Its methods change that document. Not thread-safe.
 ///
 /// @param socket the NBD socket of the cluster
-/// @hidden
 public record DomainDisk(Xml disk, Path socket) {
     /// How many seconds QEMU holds requests back while the service restarts.
     private static final String RECONNECT_DELAY = "60";

@@ -15,8 +15,6 @@ import java.util.stream.Stream;
 ///
 /// Each part of the XML that has become a need is removed from it. What remains must be [VirtualHardware], or else it
 /// is [#unchecked], and binds the guest to its host.
-///
-/// @hidden
 public final class DomainNeeds {
     public static final String CPUS = "CPUs";
     public static final String NODES = "NUMA nodes";

@@ -16,8 +16,6 @@ import java.util.stream.Stream;
 ///
 /// A domain refers to its volumes by name: as the source of a disk or of its `<nvram>`, and in its `<metadata>` for
 /// the state of its TPM.
-///
-/// @hidden
 public final class DomainXml {
     /// The namespace of the metadata that names the TPM's volume.
     private static final String TPM_NAMESPACE = "urn:lockstep:tpm";

@@ -4,8 +4,6 @@ import java.io.IOException;
 import java.util.Optional;
 
 /// The firmware state that a volume holds, for the commands that must not treat that volume as a disk.
-///
-/// @hidden
 public enum FirmwareKind {
     NVRAM("the UEFI variables"),
     TPM("the TPM state");

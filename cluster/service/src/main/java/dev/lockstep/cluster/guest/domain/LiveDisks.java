@@ -10,8 +10,6 @@ import java.util.stream.Collectors;
 import java.util.stream.Stream;
 
 /// What follows from the storage settings of a running instance, most of which libvirt changes only at a start.
-///
-/// @hidden
 public final class LiveDisks {
     private LiveDisks() {}
 

@@ -9,8 +9,6 @@ import java.util.stream.Stream;
 ///
 /// The drive keeps its settings, because `virsh change-media --live --config` fails if those of the instance differ
 /// from the definition's. It needs no error policy, because its requests wait for the volume.
-///
-/// @hidden
 public record Medium(DomainDisk drive) {
     static boolean isIn(DomainDisk drive) {
         String source = drive.source().strip().toLowerCase(Locale.ROOT);

@@ -24,8 +24,6 @@ import org.xml.sax.SAXException;
 import org.xml.sax.helpers.DefaultHandler;
 
 /// An element of an XML document. A path is a list of tags with `/` between them. Not thread-safe.
-///
-/// @hidden
 public record Xml(Element element) {
     private static final String DEPTH_MAX = "500";
 

@@ -7,8 +7,6 @@ import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /// Removes a domain from one host, and decides what that host keeps of it. An interrupted removal can be repeated.
-///
-/// @hidden
 public final class DomainRemoval {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.guest");
 

@@ -20,8 +20,6 @@ import org.slf4j.LoggerFactory;
 /// A new definition is tried at once. The others take turns, so the cost does not grow with the number of guests:
 /// one rejected definition in each update, and one accepted definition a minute. If an outcome changes, the host has
 /// changed, and all are tried again.
-///
-/// @hidden
 public final class DryRuns {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.guest");
     private static final Duration ACCEPTED_INTERVAL = Duration.ofMinutes(1);

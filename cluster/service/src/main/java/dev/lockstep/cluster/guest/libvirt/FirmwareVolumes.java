@@ -12,8 +12,6 @@ import java.util.Set;
 ///
 /// The volume of a TPM has two slots, which are written in turn, so that a power failure leaves one complete. A slot
 /// has a CRC-32C of the rest, a magic number, a sequence number, a length and swtpm's file of permanent state.
-///
-/// @hidden
 public final class FirmwareVolumes {
     private static final int SLOT_BYTES = 512 << 10;
 

@@ -45,7 +45,6 @@ import java.util.zip.GZIPInputStream;
 ///
 /// @param socket the helper's socket
 /// @param self this host, which receives migrations near its `listen` address
-/// @hidden
 public record GuestHelper(Path socket, HostRecord self, PairTls tls) implements Libvirt {
     private static final String NO_REPLY = "the helper did not reply; see journalctl -u 'lockstep-guest@*'";
     private static final int PROBE_TIMEOUT_MILLIS = 3000;

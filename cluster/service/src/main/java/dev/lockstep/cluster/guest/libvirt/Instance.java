@@ -5,8 +5,6 @@ import java.util.regex.Pattern;
 import java.util.stream.Stream;
 
 /// The state of a guest's domain in one host's libvirt.
-///
-/// @hidden
 public enum Instance {
     RUNNING,
     /// Paused by libvirt, as at the end of a migration.

@@ -18,8 +18,6 @@ import org.slf4j.LoggerFactory;
 ///
 /// virt-install starts the first instance from another XML than it defines. That one has temporary media, and powers
 /// off when the guest reboots.
-///
-/// @hidden
 public record InstanceXml(Xml live, Xml next, boolean hasSnapshots) {
     private static final Logger LOG = LoggerFactory.getLogger("dev.lockstep.state.guest");
 

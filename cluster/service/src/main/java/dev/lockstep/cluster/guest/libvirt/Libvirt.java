@@ -17,8 +17,6 @@ import java.util.function.Consumer;
 /// On a host without libvirt, every request to it fails.
 ///
 /// Requests only execute. Their callers decide, so that the simulation runs the same decisions as a real host.
-///
-/// @hidden
 public interface Libvirt {
     /// The environment variable that names another socket of the helper.
     String SOCKET_VARIABLE = "LOCKSTEP_GUEST_SOCKET";

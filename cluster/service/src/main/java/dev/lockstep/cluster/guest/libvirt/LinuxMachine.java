@@ -15,8 +15,6 @@ import java.util.stream.Stream;
 /// The resources that libvirt checks only while it starts QEMU. Reading them needs no privilege and starts no process.
 ///
 /// @param root the directory that has `proc` and `sys`
-///
-/// @hidden
 public record LinuxMachine(Path root) {
     static final LinuxMachine LOCAL = new LinuxMachine(Path.of("/"));
 

@@ -13,8 +13,6 @@ import java.util.TreeMap;
 ///
 /// @param ordinaryBytes the part that is not in huge pages
 /// @param hugeBytes the rest, with the keys of [Memory#freeHugeBytes]
-///
-/// @hidden
 public record MemoryNeed(long ordinaryBytes, Map<Long, Long> hugeBytes) {
     public static MemoryNeed of(Definition guest) throws IOException {
         Map<Long, Long> huge = new TreeMap<>();

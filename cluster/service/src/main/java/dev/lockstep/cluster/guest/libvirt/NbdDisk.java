@@ -9,7 +9,6 @@ import java.util.Optional;
 /// @param target the name of the device, such as `vda`
 /// @param index libvirt's number for the disk's source, which names its node in QEMU
 /// @param reconnects whether QEMU opens a new connection when the server closes one
-/// @hidden
 public record NbdDisk(String volume, String target, String index, boolean reconnects, boolean isVirtio) {
     /// Returns the disk of a domain that is on a volume; empty if the domain does not use the volume over NBD.
     public static Optional<NbdDisk> find(Libvirt libvirt, String uuid, String volume) throws IOException {

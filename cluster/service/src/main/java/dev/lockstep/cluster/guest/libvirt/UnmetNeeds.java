@@ -15,8 +15,6 @@ import java.util.stream.Stream;
 
 /// Finds the `DomainNeeds` that a host does not meet. A need is met if the host has that resource and all to which it
 /// refers, such as the bridge of a network or the backing file of an image.
-///
-/// @hidden
 public final class UnmetNeeds {
     /// A resource at the end of so many references counts as missing, which ends a cycle.
     private static final int DEPTH_MAX = 32;

@@ -24,7 +24,6 @@ import java.util.stream.Stream;
 /// The objections of guests, and of their snapshots, to the commands on their disks, media and firmware volumes.
 ///
 /// @param export the cluster's NBD address
-/// @hidden
 public record GuestDependent(GuestService guests, Address export) implements VolumeDependent {
     @Override
     public void checkResize(ClusterView view, VolumeRecord volume, boolean changesSize) throws IOException {

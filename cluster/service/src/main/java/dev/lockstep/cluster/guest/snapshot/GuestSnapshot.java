@@ -15,8 +15,6 @@ import java.util.Optional;
 import org.jspecify.annotations.Nullable;
 
 /// A [SnapshotGroup] of all volumes of a guest, with the definition that the guest had. Hosts exchange its JSON.
-///
-/// @hidden
 public record GuestSnapshot(
         List<Snapshot> volumes, Definition guest, @Nullable String freezeError) {
     public GuestSnapshot {

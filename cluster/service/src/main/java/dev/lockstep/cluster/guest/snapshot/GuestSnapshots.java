@@ -24,8 +24,6 @@ import java.time.Duration;
 import java.util.List;
 
 /// The snapshots of guests, as one host's service provides them. Thread-safe.
-///
-/// @hidden
 public final class GuestSnapshots implements SnapshotGuests, AutoCloseable {
     private static final Call<Take, GuestSnapshot> TAKE = Call.internal(
                     "x-host-snapshot-guest",

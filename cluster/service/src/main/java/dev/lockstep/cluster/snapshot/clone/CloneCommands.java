@@ -30,8 +30,6 @@ import org.jspecify.annotations.Nullable;
 ///
 /// A clone begins as an empty volume, whose replicas are in sync without a comparison. Each then puts an overlay
 /// on the snapshot, and only then is the volume complete.
-///
-/// @hidden
 public record CloneCommands(LocalHost host, VolumeCreation creation, LocalClones clones) {
     private static final Call<Attach, Nothing> ATTACH = Call.internal(
                     "x-host-attach-clone",

@@ -27,8 +27,6 @@ import java.util.stream.Collectors;
 
 /// This host's running replicas of clones, by the volume's name. Thread-safe; only a volume's worker opens and
 /// closes its entry.
-///
-/// @hidden
 public final class LocalClones implements ReplicaOverlays, AutoCloseable {
     private static final String ORPHANED =
             "it is an incomplete copy of a snapshot, and the volume has continued without it";

@@ -17,8 +17,6 @@ import java.util.Set;
 /// @param id the volume's ID
 /// @param filling the hosts whose replicas may not have copied the whole snapshot. A replica that is created
 ///     later receives a full resync instead
-///
-/// @hidden
 public record Clone(String name, String id, Snapshot source, Set<String> filling) {
     private static final String CLONES = "clones/";
 

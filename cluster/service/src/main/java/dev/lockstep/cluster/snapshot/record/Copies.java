@@ -28,8 +28,6 @@ import java.util.stream.Stream;
 /// Which hosts have which snapshots, and what follows from that. It does no I/O.
 ///
 /// @param reports the report of each host that has responded
-///
-/// @hidden
 public record Copies(ClusterView view, Map<String, HostReport> reports) {
     private static final int NAMES_MAX = 10;
 

@@ -13,8 +13,6 @@ import java.util.Optional;
 import java.util.stream.Stream;
 
 /// Looks up the reverts that are under way, without I/O.
-///
-/// @hidden
 public final class PendingReverts {
     /// The [Pin#holder] of a snapshot that is being restored.
     public static final String HOLDER = "a revert";

@@ -11,8 +11,6 @@ import org.jspecify.annotations.Nullable;
 /// @param volumeId the volume with which it lapses, such as a clone; null if there is none
 /// @param host the host with whose lease or service it lapses; null if there is none
 /// @param weak whether it defers only the deletions that the cluster makes by itself
-///
-/// @hidden
 public record Pin(
         String holder, @Nullable String volumeId, @Nullable String host, boolean weak) {
     /// The pin of `snapshot pin`, which never lapses.

@@ -19,8 +19,6 @@ import org.jspecify.annotations.Nullable;
 /// @param sequence orders a volume's snapshots from old to new, whatever the hosts' clocks show
 /// @param quiesced whether the guest's file systems were frozen
 /// @param guest null unless it belongs to the snapshot of a guest
-///
-/// @hidden
 public record Snapshot(
         String id,
         String name,

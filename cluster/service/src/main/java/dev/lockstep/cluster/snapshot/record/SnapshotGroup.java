@@ -8,8 +8,6 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @param volumes ordered by the volume's name; not empty
 /// @param freezeError why a schedule has just taken them without the requested freeze; otherwise null
-///
-/// @hidden
 public record SnapshotGroup(
         List<Snapshot> volumes, @Nullable String freezeError) {
 

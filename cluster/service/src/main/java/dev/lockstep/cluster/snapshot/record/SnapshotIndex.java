@@ -28,8 +28,6 @@ import java.util.stream.Stream;
 /// Each state of a snapshot has a key of its own, which ends in `VOLUME-ID/SNAPSHOT-ID`. `cluster recover`
 /// unites the keys of catalogs that have diverged, so the states have a precedence: deleted, complete, aborted,
 /// pending.
-///
-/// @hidden
 public record SnapshotIndex(Catalog catalog) {
     public static final String COMPLETE = "snapshots/";
     public static final String PENDING = "pending-snapshots/";

@@ -13,8 +13,6 @@ import java.util.Optional;
 ///
 /// @param count the most snapshots of users and schedules; 0 for no limit
 /// @param spaceBytes the space of the snapshots on one host, except those of restores; 0 for no limit
-///
-/// @hidden
 public record SnapshotLimits(long count, long spaceBytes) {
     public static final SnapshotLimits NONE = new SnapshotLimits(0, 0);
 

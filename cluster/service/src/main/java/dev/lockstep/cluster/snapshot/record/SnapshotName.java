@@ -5,8 +5,6 @@ import dev.lockstep.cluster.catalog.Names;
 /// A snapshot as users write it: `vm1@before`.
 ///
 /// @param subject the name of a volume or a guest
-///
-/// @hidden
 public record SnapshotName(String subject, String name) {
     /// Parses a name, and rejects other text with an [IllegalArgumentException].
     public static SnapshotName parse(String text) {

@@ -16,8 +16,6 @@ import org.jspecify.annotations.Nullable;
 /// @param lostBytes the size of the blocks that were already lost when they were overwritten; null if there
 /// are none
 /// @param readers the hosts on which it has clients; null if there are none
-///
-/// @hidden
 public record SnapshotStatus(
         String volume,
         String name,

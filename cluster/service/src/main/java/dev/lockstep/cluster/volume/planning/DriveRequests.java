@@ -31,8 +31,6 @@ import org.slf4j.LoggerFactory;
 /// requests that make no progress, and deletes those that have ended. Its fields are used only by its loop.
 ///
 /// Each host relieves its own drives, so that depends neither on the planner's release nor on rebalancing.
-///
-/// @hidden
 public final class DriveRequests implements Loop.Step {
     private static final Duration INTERVAL = Duration.ofSeconds(2);
 

@@ -28,8 +28,6 @@ import org.slf4j.LoggerFactory;
 ///
 /// Every host keeps the times, so a change of the planner does not restart `replace-after`. An outage of etcd does,
 /// because the leases show nothing during it.
-///
-/// @hidden
 public final class Planning implements Loop.Step {
     private static final Duration INTERVAL = Duration.ofSeconds(1);
 

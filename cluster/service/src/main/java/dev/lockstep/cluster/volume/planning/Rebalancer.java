@@ -40,8 +40,6 @@ import org.slf4j.LoggerFactory;
 ///
 /// The first move waits until rebalancing has been allowed for `rebalance-after`. After each move it pauses for as
 /// long as the move has taken, up to the same limit. Its fields are used only by its loop.
-///
-/// @hidden
 public final class Rebalancer implements Loop.Step {
     /// The longest time between two measurements of a cluster that is balanced.
     private static final long IDLE_NANOS = TimeUnit.MINUTES.toNanos(10);

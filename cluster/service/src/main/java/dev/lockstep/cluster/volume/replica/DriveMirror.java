@@ -38,8 +38,6 @@ import org.slf4j.LoggerFactory;
 ///
 /// No replica starts while its record is [ReplicaDrive#isSwitching]. A copy that is complete in that stage is
 /// therefore current, and the record may name it. Used only by the volume's worker, apart from [#progress].
-///
-/// @hidden
 public final class DriveMirror {
     private static final Call<Restart, Nothing> AWAIT_RESTART = Call.internal(
             "x-host-await-restart",

@@ -32,8 +32,6 @@ import java.util.Map;
 import java.util.Optional;
 
 /// The commands that show the copies of a volume, and make it serve from the one that an operator chooses.
-///
-/// @hidden
 public record RecoveryCommands(
         LocalHost host, VolumeWorkers workers, VolumeObserver.StatusSource statuses, HistoryListener users) {
     private static final Duration TIMEOUT = Duration.ofSeconds(90);

@@ -32,8 +32,6 @@ import org.slf4j.LoggerFactory;
 
 /// Deletes this host's surplus, failed or superseded copy of a volume, if the [DeletionRule] allows that.
 /// Used only by the volume's worker.
-///
-/// @hidden
 public final class ReplicaDeletion {
     private static final Call<ReplicaSpace.Query, Lineage> LINEAGE = Call.internal(
             "x-host-lineage", "Returns the history of this host's replica.", ReplicaSpace.Query.class, Lineage.class);

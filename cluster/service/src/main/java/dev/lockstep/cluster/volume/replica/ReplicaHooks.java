@@ -10,7 +10,6 @@ import java.util.function.Consumer;
 ///
 /// @param beforeRoute receives the name of a volume that has been attached, before it can serve a request. It must
 ///     not block
-/// @hidden
 public record ReplicaHooks(
         ReplicaOverlays overlays,
         DeletionRule.Objector objector,

@@ -12,8 +12,6 @@ import java.util.function.UnaryOperator;
 
 /// The overlays through which this host's replicas of clones read the data that they have not copied yet. A replica
 /// of any other volume has none. Implementations are thread-safe.
-///
-/// @hidden
 public interface ReplicaOverlays {
     /// Stops a replica.
     interface Stop {

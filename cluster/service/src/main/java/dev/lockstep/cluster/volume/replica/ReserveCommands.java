@@ -21,8 +21,6 @@ import org.jspecify.annotations.Nullable;
 
 /// The command that lets a volume write into the reserve of its pools. It stores nothing, because etcd may be on a
 /// full file system too.
-///
-/// @hidden
 public record ReserveCommands(LocalHost host, VolumeWorkers workers) {
     /// @param bytes how much the replica may allocate; null if its pool is not nearly full
     private record Room(@Nullable Long bytes) {}

@@ -22,8 +22,6 @@ import java.util.function.Predicate;
 ///
 /// A replica without a primary polls the other members. Hundreds of them would leave no CPU time for the elections, and
 /// their sessions would time out. All hosts use the same order, so the members of a volume start together.
-///
-/// @hidden
 public final class StartQueue {
     /// A replica spends most of its turn waiting for the other members, for etcd and for its disk.
     private static final int TURNS_PER_PROCESSOR = 24;

@@ -44,8 +44,6 @@ import org.slf4j.LoggerFactory;
 /// replica, executes the steps of [ReplicaRules], and deletes replicas that are no longer needed.
 ///
 /// Its private methods run on the worker's own loop.
-///
-/// @hidden
 public final class VolumeWorker {
     private static final Duration INTERVAL = Duration.ofSeconds(1);
 

@@ -32,8 +32,6 @@ import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// Keeps a [VolumeWorker] for each volume name, and wakes those that a change of the view concerns. Thread-safe.
-///
-/// @hidden
 public final class VolumeWorkers implements AutoCloseable {
     private static final Duration INTERVAL = Duration.ofSeconds(1);
 

@@ -35,8 +35,6 @@ import org.slf4j.LoggerFactory;
 
 /// Scrubs the volumes of which this host is the primary, one step of one volume at a time, so that they share the rate.
 /// It pauses without etcd, which holds the results. Thread-safe.
-///
-/// @hidden
 public final class Scrubber implements Loop.Step {
     /// The interval while a volume lacks checksums, is due soon, or is due and cannot be scrubbed yet.
     private static final Duration POLL_INTERVAL = Duration.ofSeconds(1);

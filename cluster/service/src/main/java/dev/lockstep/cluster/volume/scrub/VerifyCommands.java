@@ -24,8 +24,6 @@ import java.util.List;
 import java.util.Optional;
 
 /// The commands that run a step of `volume verify` on a volume's primary.
-///
-/// @hidden
 public record VerifyCommands(LocalHost host, Scrubber scrubber, VolumeObserver observer) {
     private static final Duration SWITCHOVER_TIMEOUT = Duration.ofSeconds(2);
     private static final Call<Verify, Compared> ON_HOST = Call.internal(

@@ -13,8 +13,6 @@ import java.util.Optional;
 ///
 /// The node stops acknowledging and reading in the step that decides it. Only then is the peer asked to
 /// take over.
-///
-/// @hidden
 public final class Demotion {
     private Demotion() {}
 

@@ -12,8 +12,6 @@ import java.util.stream.Collectors;
 ///
 /// The records of two nodes decide that only if both describe their disks. If a disk on either side is unproven (see
 /// [DiskContent]), the target must have no data that the source lacks: it is blank, or a copy.
-///
-/// @hidden
 public final class FillRule {
     /// How an operator gives up the data on a secondary's disk.
     public static final String RESYNC_REMEDY = "run `lockstep colo resync --force` on the primary";

@@ -14,8 +14,6 @@ import java.util.Optional;
 /// A primary whose secondary is up to date hands its role over. A node with a failed disk is not a
 /// resync source and accepts no session, until a test of the disk succeeds. It claims the role only when its
 /// primary hands it over.
-///
-/// @hidden
 public final class LocalFailure {
     /// The end of the warning of a primary that can no longer serve.
     public static final String HANDING_OVER = "; handing the primary role to the secondary";

@@ -11,8 +11,6 @@ import dev.lockstep.colo.machine.WriteLoss;
 ///
 /// The next generation that the node begins gets the mark, whatever its cause. A primary that serves alone has no
 /// other cause, so it begins one here. A secondary's loss ends when it accepts a session.
-///
-/// @hidden
 public final class LossMarking {
     private LossMarking() {}
 

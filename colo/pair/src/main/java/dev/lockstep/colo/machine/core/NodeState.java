@@ -29,8 +29,6 @@ import java.util.Optional;
 ///
 /// All fields hold immutable values, except [#peer], which is copied with the state. Only a [Transition] changes them,
 /// on its own copy.
-///
-/// @hidden
 public abstract class NodeState implements ReplicaState, Cloneable {
     /// A local disk failure.
     ///

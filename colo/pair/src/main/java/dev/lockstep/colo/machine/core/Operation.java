@@ -4,8 +4,6 @@ import dev.lockstep.colo.machine.Message;
 
 /// The operation that a node has in progress. It waits for the event with its ticket; requests that
 /// arrive meanwhile are deferred.
-///
-/// @hidden
 public interface Operation {
     /// Returns the ticket or call that the operation waits for; 0 if there is none.
     long ticket();

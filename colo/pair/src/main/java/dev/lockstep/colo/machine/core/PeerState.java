@@ -10,8 +10,6 @@ import java.util.Optional;
 
 /// What a node knows about one peer. It is part of a [NodeState], and changes only on the copy that a
 /// [Transition] owns.
-///
-/// @hidden
 public class PeerState implements Cloneable {
     /// A request to the peer that is repeated until it is answered, beside any [Operation].
     ///

@@ -1,8 +1,6 @@
 package dev.lockstep.colo.machine.core;
 
 /// The party that waits for the outcome of an operation.
-///
-/// @hidden
 public sealed interface Requester {
     /// The node started the operation itself.
     Requester SELF = new Self();

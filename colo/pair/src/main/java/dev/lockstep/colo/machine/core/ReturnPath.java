@@ -5,8 +5,6 @@ import java.util.Optional;
 
 /// Tracks whether the secondary can connect to its primary. Replication does not need that direction, but a switchover,
 /// forwarding and the resync after a failover do.
-///
-/// @hidden
 public final class ReturnPath {
     public static final String REMEDY =
             "allow connections from the secondary's host to the primary's --listen and --monitor,"

@@ -20,8 +20,6 @@ import java.util.OptionalLong;
 import java.util.stream.Stream;
 
 /// The session of a secondary with its primary, as far as both protocols treat it alike.
-///
-/// @hidden
 public final class SecondarySession {
     /// The refusal of a request of another session.
     public static final Refusal OVER = new Refusal(

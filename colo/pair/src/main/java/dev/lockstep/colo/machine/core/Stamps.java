@@ -15,8 +15,6 @@ import dev.lockstep.colo.machine.Timing;
 /// After a write, the primary advances the stamp in a round of three steps. Each step is durable on every node that may
 /// be promoted before the next begins, so the stamps of those nodes differ by at most one. A node that is further
 /// behind has missed writes. Requests do not wait for stamps.
-///
-/// @hidden
 public final class Stamps {
     /// A round leaves behind even a node that was one step ahead of the primary.
     private static final int STEPS = 3;

@@ -27,8 +27,6 @@ import org.jspecify.annotations.Nullable;
 ///
 /// It does not outlive the step, so the machine stays a pure function. Each protocol has a subclass, which makes the
 /// decisions that the shared operations leave open.
-///
-/// @hidden
 public abstract class Transition<S extends NodeState> {
     /// The most requests that may wait behind one operation.
     private static final int DEFERRED_MAX = 16;

@@ -5,8 +5,6 @@ import dev.lockstep.colo.machine.RoleChange;
 import java.util.Optional;
 
 /// What started a promotion.
-///
-/// @hidden
 public enum Trigger {
     /// `colo failover`.
     OPERATOR,

@@ -13,8 +13,6 @@ import java.util.stream.Stream;
 ///
 /// A secondary stores the owner before it confirms it, so a restart does not bring a former owner back. If the last
 /// primary ran a release that stores no owner, the term that each group presents decides between groups.
-///
-/// @hidden
 public final class VolumeOwnership {
     /// The reason given to a group that has lost ownership.
     public static final String REVOKED =

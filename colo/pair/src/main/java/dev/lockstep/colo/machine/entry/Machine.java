@@ -33,8 +33,6 @@ import java.util.Optional;
 import java.util.stream.Stream;
 
 /// The entry points of the state machine. All are pure functions.
-///
-/// @hidden
 public final class Machine {
     private Machine() {}
 

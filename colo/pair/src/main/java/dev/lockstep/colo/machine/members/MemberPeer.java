@@ -10,8 +10,6 @@ import java.util.BitSet;
 import java.util.Optional;
 
 /// What a node knows about another member: as the primary its session, and as a secondary its last answer.
-///
-/// @hidden
 public final class MemberPeer extends PeerState {
     /// The progress of the primary's session with the member, in order.
     public enum Stage {

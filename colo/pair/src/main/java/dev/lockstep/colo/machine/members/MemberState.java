@@ -34,8 +34,6 @@ import java.util.stream.Stream;
 /// The state of a member.
 ///
 /// All fields hold immutable values, except [#members] and [#recording], which are copied with the state.
-///
-/// @hidden
 public final class MemberState extends NodeState {
     /// The newest membership record that this node has seen.
     Optional<Membership> membership;

@@ -21,8 +21,6 @@ import java.util.List;
 import java.util.Optional;
 
 /// A step of a member. It passes each event to the class of one operation, or else to the side of its role.
-///
-/// @hidden
 public final class MemberTransition extends Transition<MemberState> {
     public MemberTransition(MemberState before, StepInput input) {
         super(before.copy(), input);

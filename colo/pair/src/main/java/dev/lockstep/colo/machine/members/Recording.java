@@ -9,8 +9,6 @@ import java.util.Set;
 
 /// A member's progress in storing the membership record, at the arbiter and in its state file. It is part of a
 /// [MemberState], and changes only on the copy that a [MemberTransition] owns.
-///
-/// @hidden
 public final class Recording implements Cloneable {
     /// A change that has been sent to the arbiter. A primary repeats it until it knows the outcome.
     ///

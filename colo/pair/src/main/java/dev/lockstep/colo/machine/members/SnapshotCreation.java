@@ -21,8 +21,6 @@ import java.util.TreeSet;
 ///
 /// Only members whose disks are equal to the primary's take part. A member that has not confirmed its cut before the
 /// clients are released may have cut after a later write, so it is never asked to commit.
-///
-/// @hidden
 public final class SnapshotCreation {
     /// With the clock's tick, a hold lasts at most two seconds.
     private static final long HOLD_NANOS = 2 * Timing.RETRY_NANOS - Timing.TICK_NANOS;
@@ -38,7 +36,6 @@ public final class SnapshotCreation {
     /// @param waiting the party that waits for the phase; empty while the attempt waits for the next order
     /// @param sinceNanos when the phase began; for a cut, when the hold did
     /// @param lastLoss why the last participant dropped out
-    /// @hidden
     public record Attempt(
             long number,
             Nonce id,

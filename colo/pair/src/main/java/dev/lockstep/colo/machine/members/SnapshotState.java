@@ -11,8 +11,6 @@ import java.util.Set;
 
 /// A member's snapshots, and its work on them. It is part of a [MemberState], and changes only on the copy that a
 /// [MemberTransition] owns. All fields hold immutable values.
-///
-/// @hidden
 public final class SnapshotState implements Cloneable {
     /// The boundaries of the local journal, oldest first.
     public List<Boundary> history = List.of();

@@ -13,8 +13,6 @@ import dev.lockstep.colo.machine.core.Trigger;
 import java.util.Optional;
 
 /// The operations that only the node of a pair has.
-///
-/// @hidden
 public sealed interface PairOperation extends Operation {
     /// Primary: begins a session with a secondary.
     ///

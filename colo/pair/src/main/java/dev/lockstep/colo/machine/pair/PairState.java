@@ -26,8 +26,6 @@ import java.util.Optional;
 import java.util.Set;
 
 /// The state of a pair's node.
-///
-/// @hidden
 public final class PairState extends NodeState {
     Mode mode;
 

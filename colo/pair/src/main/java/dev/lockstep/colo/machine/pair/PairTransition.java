@@ -23,8 +23,6 @@ import dev.lockstep.colo.machine.core.Transition;
 import java.util.Optional;
 
 /// A step of a pair's node. It passes each event to the class of one operation, or else to the side of its role.
-///
-/// @hidden
 public final class PairTransition extends Transition<PairState> {
     public PairTransition(PairState before, StepInput input) {
         super(before.copy(), input);

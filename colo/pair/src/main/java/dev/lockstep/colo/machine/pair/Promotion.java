@@ -28,8 +28,6 @@ import java.util.Optional;
 ///
 /// The new generation is durable before the guest's first write reaches the disk, so the old primary
 /// cannot join with its history when it returns.
-///
-/// @hidden
 public final class Promotion {
     private Promotion() {}
 

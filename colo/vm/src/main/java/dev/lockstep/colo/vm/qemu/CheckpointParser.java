@@ -5,8 +5,6 @@ import java.io.IOException;
 /// Finds the end of a checkpoint in QEMU's migration stream.
 ///
 /// The guest chooses the bytes of its pages, so the end cannot be searched for.
-///
-/// @hidden
 public final class CheckpointParser {
     private static final int SECTIONS_END = 0x00;
     private static final int SECTION_PART = 0x02;

@@ -1,8 +1,6 @@
 package dev.lockstep.colo.vm.qemu;
 
 /// The messages of QEMU's COLO protocol. Each is sent as its ordinal, a big-endian 32-bit number.
-///
-/// @hidden
 public enum ColoMessage {
     /// Standby: the first copy of the memory is loaded.
     CHECKPOINT_READY,

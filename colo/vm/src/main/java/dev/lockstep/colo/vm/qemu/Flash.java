@@ -16,8 +16,6 @@ import tools.jackson.databind.JsonNode;
 /// QEMU keeps flash in its memory, but does not mark programmed pages as dirty, so its checkpoints omit them.
 /// The supervisors therefore read and write that memory through `/proc` while both guests are stopped. The changes
 /// travel as a 32-bit count, and for each page its 32-bit number and its data. Without flash, nothing travels.
-///
-/// @hidden
 public final class Flash {
     private static final int PAGE_BYTES = 4096;
     private static final Pattern NAME = Pattern.compile("system\\.flash\\d+");

@@ -25,8 +25,6 @@ import java.util.regex.Pattern;
 /// both directions. If the supervisor dies, *capture* drops the frames.
 ///
 /// Only the supervisor's thread calls [#activate]. The other methods are thread-safe, and never wait for QEMU.
-///
-/// @hidden
 public final class GuestNetwork implements AutoCloseable {
 
     /// In the output of `info network`, a backend below its NIC, or a hub's port with its NIC.

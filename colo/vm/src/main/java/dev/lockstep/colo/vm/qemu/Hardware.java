@@ -14,7 +14,6 @@ import tools.jackson.databind.node.ObjectNode;
 /// `-accel kvm -accel tcg` can give different hardware on two hosts.
 ///
 /// @param description the accelerator, the machine type, and the model and the features of the first CPU
-/// @hidden
 public record Hardware(ObjectNode description) {
     private static final String ACCELERATOR = "accelerator";
     private static final String MACHINE = "machine";

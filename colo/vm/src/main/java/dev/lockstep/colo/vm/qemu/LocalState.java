@@ -9,8 +9,6 @@ import java.util.regex.Pattern;
 import tools.jackson.databind.JsonNode;
 
 /// Finds state of a guest that is neither in its memory nor on the pair's disks, and that a failover would lose.
-///
-/// @hidden
 public final class LocalState {
     /// The QOM types of the devices that keep state in a file, a process or a device of the host.
     private static final Pattern DEVICES = Pattern.compile("child<((?:tpm-|uefi-vars|nvdimm|virtio-pmem|cxl-type3"

@@ -25,8 +25,6 @@ import tools.jackson.databind.JsonNode;
 import tools.jackson.databind.node.ObjectNode;
 
 /// One QEMU process and the supervisor's connection to its monitor. Thread-safe.
-///
-/// @hidden
 public final class Qemu implements Queries, AutoCloseable {
     private static final Logger LOG = LoggerFactory.getLogger("dev.lockstep.state.vm");
 

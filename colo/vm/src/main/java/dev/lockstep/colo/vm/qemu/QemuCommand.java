@@ -20,8 +20,6 @@ import tools.jackson.databind.JsonNode;
 import tools.jackson.databind.node.ObjectNode;
 
 /// The user's QEMU command line: its validation, its comparison with the peer's, and the supervisor's additions.
-///
-/// @hidden
 public final class QemuCommand {
     /// The oldest version whose COLO works without patches, as major * 100 + minor.
     private static final int VERSION_MIN = 1101;

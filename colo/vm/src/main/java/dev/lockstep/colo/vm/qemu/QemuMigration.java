@@ -15,7 +15,6 @@ import tools.jackson.databind.node.ObjectNode;
 /// The QMP commands that start, drive and end QEMU's COLO migration.
 ///
 /// @param interval the longest time between two checkpoints
-/// @hidden
 public record QemuMigration(Qemu qemu, Duration interval) {
     /// COLO's own capabilities, in the order in which QEMU accepts them.
     private static final List<String> REQUIRED = List.of("return-path", "x-colo");

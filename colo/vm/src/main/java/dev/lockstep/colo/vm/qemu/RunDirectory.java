@@ -10,8 +10,6 @@ import java.util.List;
 ///
 /// QEMU's sockets are in a subdirectory. The links `console` and `qmp` point to two of them while the
 /// guest is active on this host, so that nobody operates a standby guest by mistake.
-///
-/// @hidden
 public record RunDirectory(Path root) {
     private static final String CONSOLE = "console";
     private static final String QMP = "qmp";

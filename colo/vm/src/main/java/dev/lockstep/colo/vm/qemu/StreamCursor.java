@@ -12,8 +12,6 @@ import java.util.function.BooleanSupplier;
 ///
 /// Consumed bytes are passed on when the cursor has to wait for input, and by [#flush]. A byte that has
 /// not been consumed is never passed on. Not thread-safe, except where a method says so.
-///
-/// @hidden
 public final class StreamCursor {
     private static final int BUFFER_BYTES = 256 << 10;
 

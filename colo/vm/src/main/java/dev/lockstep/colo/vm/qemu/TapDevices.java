@@ -21,8 +21,6 @@ import org.slf4j.LoggerFactory;
 import tools.jackson.databind.JsonNode;
 
 /// Watches the tap devices that one QEMU has opened, with `ip link`. Thread-safe.
-///
-/// @hidden
 public final class TapDevices implements AutoCloseable {
     private static final Logger LOG = LoggerFactory.getLogger("dev.lockstep.state.vm");
     private static final Duration POLL_INTERVAL = Duration.ofSeconds(1);

@@ -3,8 +3,6 @@ package dev.lockstep.colo.vm.qemu;
 import java.io.IOException;
 
 /// The guest cannot be protected until an operator changes the configuration.
-///
-/// @hidden
 public final class Unsupported extends IOException {
     private static final long serialVersionUID = 1;
 

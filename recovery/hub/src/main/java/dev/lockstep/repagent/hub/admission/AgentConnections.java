@@ -36,8 +36,6 @@ import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /// Admits the agents of one machine, and serves their connections.
-///
-/// @hidden
 public final class AgentConnections {
     private static final Logger LOG = LoggerFactory.getLogger("dev.lockstep.state.hub");
     private static final Duration LOCK_TIMEOUT = Duration.ofSeconds(5);

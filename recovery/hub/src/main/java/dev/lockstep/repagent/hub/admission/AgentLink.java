@@ -30,8 +30,6 @@ import org.jspecify.annotations.Nullable;
 
 /// The hub's side of one replication connection. One thread receives messages, one applies them, and one sends
 /// heartbeats.
-///
-/// @hidden
 public final class AgentLink {
     /// The limit for received messages waiting to be applied. A larger message waits alone.
     private static final int WAITING_BYTES_MAX = Budgets.HUB_QUEUE;

@@ -9,8 +9,6 @@ import dev.lockstep.repagent.Protocol;
 import java.nio.ByteBuffer;
 
 /// Builds `HASH_REQ` data and reads `HASH_RES` data.
-///
-/// @hidden
 public final class ClusterHashes {
     public static final int CLUSTER_SECTORS = Protocol.CLUSTER_BYTES / SECTOR_BYTES;
 

@@ -32,8 +32,6 @@ import org.slf4j.LoggerFactory;
 import org.slf4j.event.Level;
 
 /// The connection state of a machine's agent and its latest point. Thread-safe.
-///
-/// @hidden
 public final class ReplicationProgress implements HistoryKeeper.Listener {
     private static final Logger LOG = LoggerFactory.getLogger("dev.lockstep.state.hub");
     private static final long RETRY_NANOS = 1_000_000_000L;

@@ -17,8 +17,6 @@ import org.slf4j.LoggerFactory;
 
 /// The position that a machine's source has stored for each volume, kept in `source.json`. One thread at a time
 /// changes it.
-///
-/// @hidden
 public final class SourceHistory {
     private static final Logger LOG = LoggerFactory.getLogger(SourceHistory.class);
     private static final String FILE = "source.json";

@@ -37,8 +37,6 @@ import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /// Fails one machine over to the hub, and back to a source host.
-///
-/// @hidden
 public final class Failover implements AgentConnections.FailbackRunner {
     private static final Logger LOG = LoggerFactory.getLogger(Failover.class);
 

@@ -14,8 +14,6 @@ import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
 /// Fences the guest on the source host and waits for its last writes, before a planned failover.
-///
-/// @hidden
 public final class FinalSync {
     private static final Duration REPORT_INTERVAL = Duration.ofSeconds(2);
     private static final Duration RETRY_INTERVAL = Duration.ofMillis(500);

@@ -40,8 +40,6 @@ import java.util.stream.Collectors;
 
 /// Writable disks based on a recovery point, for a recovery or a recovery test. Writes go to overlays and do not
 /// affect the journal or the images.
-///
-/// @hidden
 public final class WritableClone implements Closeable {
     private static final Pattern OVERLAY = Pattern.compile(".*(\\.recovered\\d*)\\.(?:map|map\\.copy|data)");
 

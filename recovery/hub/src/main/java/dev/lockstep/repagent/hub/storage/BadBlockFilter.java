@@ -19,8 +19,6 @@ import java.util.function.BooleanSupplier;
 import org.jspecify.annotations.Nullable;
 
 /// Lists the 4 KiB blocks of a writable clone that cannot be read, in whichever file their data is. Thread-safe.
-///
-/// @hidden
 public abstract class BadBlockFilter extends TrackingFilter {
     private final Locking locking = new Locking(new RangeLock(), false);
     private final ClusterBitmap bad;

@@ -9,7 +9,6 @@ import java.util.List;
 /// @param segment the number of its first segment; 0 for the points of a release that stored no epochs
 /// @param sizes the bytes of each volume that the machine had by then, by volume number, or [#ABSENT]
 /// @param shiftMillis what to add to a point's time to get its [steady time][PointCatalog#steadyTime]
-/// @hidden
 public record Epoch(long segment, List<Long> sizes, long shiftMillis) {
     static final long ABSENT = -1;
 

@@ -3,8 +3,6 @@ package dev.lockstep.repagent.hub.storage;
 import dev.lockstep.nbd.Export;
 
 /// The NBD clients of the hub.
-///
-/// @hidden
 public interface ExportClients {
     /// Disconnects the clients of an export.
     void disconnect(Export export) throws InterruptedException;

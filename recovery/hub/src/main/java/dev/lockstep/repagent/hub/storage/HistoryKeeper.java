@@ -28,8 +28,6 @@ import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /// Applies the [RetentionPolicy] to the machines of a hub. Nothing else deletes recovery points. Thread-safe.
-///
-/// @hidden
 public final class HistoryKeeper {
     /// The interval of the maintenance, and how long a pinned journal may grow beyond its share.
     public static final Duration INTERVAL = Duration.ofSeconds(10);

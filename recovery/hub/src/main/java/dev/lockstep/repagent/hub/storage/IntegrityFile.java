@@ -21,8 +21,6 @@ import java.util.Map;
 ///
 /// The file is overwritten in place, so that it needs no free space, and is ignored if it is invalid. It holds a
 /// CRC-32C of the rest, the [JournalFiles.End], the number of rows, the rows, and zeroes. Numbers are big-endian.
-///
-/// @hidden
 public final class IntegrityFile {
     private static final String FILE = "integrity";
     private static final int BYTES = 16 << 10;

@@ -31,8 +31,6 @@ import org.slf4j.LoggerFactory;
 
 /// The undo journal of a machine: a sequence of [Segment]s with before-images, of which the last is being written.
 /// One thread saves and confirms, one thread at a time merges, and any thread may read.
-///
-/// @hidden
 public final class Journal implements Closeable {
     private static final Logger LOG = LoggerFactory.getLogger(Journal.class);
 

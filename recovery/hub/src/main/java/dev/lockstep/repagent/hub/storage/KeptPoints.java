@@ -19,8 +19,6 @@ import org.slf4j.LoggerFactory;
 /// comparison of a whole disk, which may have other data now. So does `hold.json`, in which 0.2.0-beta7 has stored the
 /// points before disks that it had admitted without proof. The data that a failback has overwritten is kept because of
 /// its point's name. Thread-safe.
-///
-/// @hidden
 public final class KeptPoints {
     private static final Logger LOG = LoggerFactory.getLogger(KeptPoints.class);
     private static final String HOLD = "hold.json";

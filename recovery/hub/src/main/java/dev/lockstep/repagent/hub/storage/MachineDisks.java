@@ -27,8 +27,6 @@ import java.util.stream.IntStream;
 import org.jspecify.annotations.Nullable;
 
 /// The files of a machine: its record, images and journal. The caller serialises changes.
-///
-/// @hidden
 public final class MachineDisks implements Closeable {
     private final LocalDirectory directory;
     private final Closer opened = new Closer();

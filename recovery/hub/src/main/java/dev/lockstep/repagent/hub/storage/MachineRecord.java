@@ -28,7 +28,6 @@ import tools.jackson.databind.node.ObjectNode;
 /// @param recovered null unless the machine runs on the hub
 /// @param kept the first numbers of the segments of the [KeptPoints]
 /// @param unsaved the volumes of a failback's target that may still have the only copy of some writes
-/// @hidden
 public record MachineRecord(
         UUID generation, List<Volume> volumes, @Nullable Recovered recovered, List<Long> kept, List<String> unsaved) {
     private static final String FILE = "machine.json";

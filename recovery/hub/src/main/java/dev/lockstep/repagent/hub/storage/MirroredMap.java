@@ -20,8 +20,6 @@ import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /// Keeps the map of a recovered disk in two files, because all writes since the failover depend on it.
-///
-/// @hidden
 public final class MirroredMap extends FilterDevice {
     private static final Logger LOG = LoggerFactory.getLogger(MirroredMap.class);
 

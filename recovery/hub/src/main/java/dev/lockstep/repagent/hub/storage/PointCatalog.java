@@ -25,8 +25,6 @@ import org.jspecify.annotations.Nullable;
 
 /// The volumes, times and ages of a machine's recovery points. A point is identified by the segment that starts at
 /// it. The thread that changes the replica adds points, and any thread may read.
-///
-/// @hidden
 public final class PointCatalog {
     /// The name of a point whose consistency is unknown.
     public static final String UNVERIFIED = "unverified";

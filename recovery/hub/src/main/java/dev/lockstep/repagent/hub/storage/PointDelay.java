@@ -4,8 +4,6 @@ import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.Protocol;
 
 /// Determines when the points of one connection were taken, in milliseconds of the hub's monotonic clock.
-///
-/// @hidden
 public final class PointDelay {
     /// The hub's monotonic clock minus the source's wall clock.
     private long offset = Long.MAX_VALUE;

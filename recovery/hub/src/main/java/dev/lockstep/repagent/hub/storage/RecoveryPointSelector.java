@@ -17,8 +17,6 @@ import org.jspecify.annotations.Nullable;
 /// Finds the recovery point that an operator specifies. `14:03:20` is the most recent occurrence of that local
 /// time, `2026-12-20T14:03:20` is a local date and time, and `2026-12-20T13:03:20Z` is in UTC. Anything else is the
 /// name of a recovery point.
-///
-/// @hidden
 public final class RecoveryPointSelector {
     private RecoveryPointSelector() {}
 

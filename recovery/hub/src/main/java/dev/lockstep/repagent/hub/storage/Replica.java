@@ -27,8 +27,6 @@ import org.jspecify.annotations.Nullable;
 /// **Write ordering.** Before-images are durable in the journal before the image is overwritten, and the new data
 /// is durable before its sequence number is confirmed. A crash therefore leaves every recovery point intact, and
 /// resending the unconfirmed writes restores the newest state.
-///
-/// @hidden
 public final class Replica {
     private final Journal journal;
     private final List<ReplicaImage> images;

@@ -41,8 +41,6 @@ import org.slf4j.LoggerFactory;
 ///
 /// A cluster is **damaged** if the drive cannot read it, or if it does not match its checksum.
 /// One thread writes. Any thread may read.
-///
-/// @hidden
 public final class ReplicaImage {
     private static final int CLUSTER = SavedRun.CLUSTER_BYTES;
     private static final Logger LOG = LoggerFactory.getLogger(ReplicaImage.class);

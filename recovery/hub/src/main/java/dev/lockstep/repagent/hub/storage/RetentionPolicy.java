@@ -22,7 +22,6 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @param keep the retention period
 /// @param spaceBytes the limit for all journals together
-/// @hidden
 public record RetentionPolicy(Duration keep, long spaceBytes) {
     /// The limit for a merge, whose index is held in memory.
     private static final long RUNS_MAX = 1 << 20;

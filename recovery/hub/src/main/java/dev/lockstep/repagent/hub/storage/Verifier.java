@@ -17,8 +17,6 @@ import org.slf4j.LoggerFactory;
 
 /// Reads a machine's files in the background: to compute missing checksums after the machine is opened,
 /// and for `hub verify`. Replication continues meanwhile. Thread-safe.
-///
-/// @hidden
 public final class Verifier {
     private static final Logger LOG = LoggerFactory.getLogger(Verifier.class);
 

@@ -16,8 +16,6 @@ import org.slf4j.LoggerFactory;
 
 /// The open views of a machine's recovery points, created on demand. Clients that request the same export name at
 /// about the same time get the same recovery point.
-///
-/// @hidden
 public final class ViewCache {
     private static final Logger LOG = LoggerFactory.getLogger(ViewCache.class);
 

@@ -9,7 +9,6 @@ import java.util.List;
 ///
 /// @param volume the volume number
 /// @param data `length` bytes, or empty for zeroes
-/// @hidden
 public record VolumeChange(int volume, long offset, long length, ByteBuffer data) {
     /// Estimates the space that some changes need, with the journal's metadata. A cluster counts once, and zeroes
     /// free as much in the image as they add to the journal.
