@@ -150,12 +150,13 @@ public final class StateFile implements AutoCloseable {
         }
     }
 
-    /// Keeps other commands from writing the image files that have no state beside them; see [ReplicaState].
+    /// Keeps other commands from writing the local disks that have no state beside them; see [ReplicaState]. A state
+    /// beside a symbolic link is not beside its target.
     public static void markImages(Path path, Disks disks) {
         disks.all().stream()
                 .flatMap(disk -> Stream.ofNullable(disk.file()))
-                .filter(file -> Files.isRegularFile(file) && !path.equals(Path.of(file + ReplicaState.PAIR_SUFFIX)))
-                .forEach(file -> ReplicaState.link(file, slot(path, 0)));
+                .filter(file -> Files.isSymbolicLink(file) || !path.equals(Path.of(file + ReplicaState.PAIR_SUFFIX)))
+                .forEach(file -> ReplicaState.link(file, path));
     }
 
     /// Returns the file of the write-intent bitmap that belongs to a state file.

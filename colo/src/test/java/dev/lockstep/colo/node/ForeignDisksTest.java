@@ -200,6 +200,46 @@ class ForeignDisksTest extends LocalNodes {
         NamedImage.check(further, Use.WRITE);
     }
 
+    @Test
+    void other_commands_do_not_write_a_file_beside_which_no_link_can_be_created() throws Exception {
+        Files.createDirectories(Path.of(image("b") + ".lockstep.link", "obstacle"));
+        startPair();
+        Files.delete(Path.of(image("b") + ".lockstep.link", "obstacle"));
+        Files.delete(Path.of(image("b") + ".lockstep.link"));
+        stop("b");
+        assertRejected("b.state.0", () -> NamedImage.check(image("b").toString(), Use.WRITE));
+        deleteState("b");
+        NamedImage.check(image("b").toString(), Use.WRITE);
+    }
+
+    @NeedsRoot
+    @Test
+    void other_commands_write_a_device_under_no_name_while_a_state_file_names_it() throws Exception {
+        replace(image("a"), 'a', SIZE);
+        attach(filled(0, SIZE));
+        start("a", "b");
+        node("a").failover(FailoverTo.LATEST, false);
+        awaitRunning();
+        stop("b");
+        String volume = directory.resolve("volume0").toString();
+        String renamed = Host.run("losetup", "--find", "--show", volume).strip();
+        loops.add(renamed);
+        assertRejected("one copy of a pair", () -> NamedImage.check(renamed, Use.WRITE));
+
+        // The node's name for its disk leads to another drive, which then replaces the first.
+        attach(filled(0, SIZE));
+        String replacement = image("b").toString();
+        NamedImage.check(replacement, Use.WRITE);
+        start("b");
+        awaitCopy();
+        stop("b");
+        NamedImage.check(renamed, Use.WRITE);
+        assertRejected("one copy of a pair", () -> NamedImage.check(replacement, Use.WRITE));
+
+        deleteState("b");
+        NamedImage.check(replacement, Use.WRITE);
+    }
+
     @ParameterizedTest
     @ValueSource(strings = {"a", "b"})
     void the_only_copy_of_a_stopped_pair_fills_a_new_drive_without_a_command(String host) throws Exception {

@@ -3,12 +3,12 @@ package dev.lockstep.image.switches;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.FileCalls;
+import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.block.quorum.state.LocalSite;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
-import java.util.Objects;
 import java.util.Optional;
 import java.util.stream.Stream;
 import org.slf4j.LoggerFactory;
@@ -16,8 +16,9 @@ import org.slf4j.LoggerFactory;
 /// Keeps other commands from writing one copy of a replicated disk. The other copies would lack those writes, and a
 /// resync or a vote would undo them.
 ///
-/// The state files beside the image are the evidence, even if the image is missing. `img create` does not ask, because
-/// a node accepts an empty image as a replacement. The methods block if its drive hangs.
+/// The state files beside the image are the evidence, even if the image is missing. [PairLinks] finds those of a block
+/// device. `img create` does not ask, because a node accepts an empty image as a replacement. The methods block if a
+/// drive hangs.
 ///
 /// @hidden
 public final class ReplicaState {
@@ -29,19 +30,34 @@ public final class ReplicaState {
 
     private ReplicaState() {}
 
-    /// Marks a regular file as a disk of a pair whose state is not beside it. The mark counts while the slot exists. A
-    /// directory that cannot be written gets none.
-    public static void link(Path image, Path slot) {
-        Path link = Path.of(image + LINK_SUFFIX).toAbsolutePath();
+    /// Marks a file or a block device as a disk of a pair whose state is not beside it. The mark is beside a regular
+    /// file if possible, and otherwise in [PairLinks].
+    public static void link(Path image, Path state) {
+        ImagePlace disk = ImagePlace.of(image.toAbsolutePath().toString());
+        try {
+            if (!Files.isRegularFile(image) || !linkBeside(Path.of(disk.name()), state)) {
+                PairLinks.add(disk, state);
+            }
+        } catch (IOException e) {
+            LoggerFactory.getLogger(ReplicaState.class)
+                    .warn(
+                            "cannot keep other commands from writing {} while this node is stopped: {}. Set LOCKSTEP_STATE_DIR to a writable directory",
+                            image,
+                            FileErrors.describe(e));
+        }
+    }
+
+    /// Returns false if the file's directory takes no link. The link counts while the state's first slot exists.
+    private static boolean linkBeside(Path file, Path state) {
+        Path link = Path.of(file + LINK_SUFFIX);
         try {
             // A relative link stays right when the directory is moved.
-            Path directory = Objects.requireNonNull(link.getParent()).toRealPath();
-            Path target = directory.relativize(
-                    slot.toAbsolutePath().resolveSibling(".").toRealPath().resolve(slot.getFileName()));
+            Path slot = Path.of(ImagePlace.inRealDirectory(state.toAbsolutePath()) + ".0");
             Files.deleteIfExists(link);
-            Files.createSymbolicLink(link, target);
-        } catch (IOException e) {
-            LoggerFactory.getLogger(ReplicaState.class).debug("cannot create {}: {}", link, e.toString());
+            Files.createSymbolicLink(link, file.resolveSibling("").relativize(slot));
+            return true;
+        } catch (IOException _) {
+            return false;
         }
     }
 
@@ -52,13 +68,22 @@ public final class ReplicaState {
                 .flatMap(suffix -> findBeside(image, suffix).stream())
                 .findFirst();
         if (file.isPresent()) {
-            throw new BlockException(
-                    Kind.INVALID,
-                    ("cannot write to %1$s: it is one copy of a pair, which would undo the writes. Start its node, and"
-                                    + " use the node's export. To take the image out of the pair, delete its state"
-                                    + " files '%1$s%2$s'*")
-                            .formatted(file.get(), PAIR_SUFFIX));
+            throw insidePair(file.get(), "'%s%s'*".formatted(file.get(), PAIR_SUFFIX));
         }
+        ImagePlace disk = storageOf(image);
+        Optional<Path> state = FileCalls.call(() -> PairLinks.findState(disk));
+        if (state.isPresent()) {
+            // A pattern could match other files, because the operator has chosen this name.
+            throw insidePair(disk.given(), "'%1$s' '%1$s.0' '%1$s.1'".formatted(state.get()));
+        }
+    }
+
+    private static BlockException insidePair(String image, String stateFiles) {
+        return new BlockException(
+                Kind.INVALID,
+                ("cannot write to %s: it is one copy of a pair, which would undo the writes. Start its node, and use"
+                                + " the node's export. To take the image out of the pair, delete its state files %s")
+                        .formatted(image, stateFiles));
     }
 
     /// Fails if an image is the disk of a pair's node, or the child of a quorum. A server calls [#requireOutsidePair]
@@ -82,12 +107,15 @@ public final class ReplicaState {
 
     /// Returns the name of an image's file, as given or without symbolic links, that has a state file with this suffix.
     private static Optional<String> findBeside(Options image, String suffix) {
-        if (image.values().getOrDefault("file", image.find("image")) instanceof Options below) {
-            return findBeside(below, suffix);
-        }
-        ImagePlace place = ImagePlace.of(ImagePlace.locate(image));
+        ImagePlace place = storageOf(image);
         return FileCalls.call(() -> Stream.of(place.given(), place.name())
                 .filter(name -> name.startsWith("/") && Files.exists(Path.of(name + suffix)))
                 .findFirst());
+    }
+
+    private static ImagePlace storageOf(Options image) {
+        return image.values().getOrDefault("file", image.find("image")) instanceof Options below
+                ? storageOf(below)
+                : ImagePlace.of(ImagePlace.locate(image));
     }
 }
