@@ -6,6 +6,9 @@ import dev.lockstep.block.luks.LuksDevice;
 /// The driver `luks`, whose options are `file` and `key-secret`, the ID of the password's secret.
 /// It also resolves passwords for qcow2.
 record LuksOpener(Secrets secrets) implements Opener {
+    private static final String WITHOUT_OBJECT = ". If the command has no --object, give it a copy from"
+            + " `lockstep img convert --decrypt`, or a LUKS image as it is with -f raw";
+
     @Override
     public Opening read(NodeOptions options) throws BlockException {
         Edge file = options.storage("file");
@@ -18,12 +21,13 @@ record LuksOpener(Secrets secrets) implements Opener {
         String id = options.textOrNull("key-secret");
         if (id == null) {
             throw options.invalid(
-                    ("'%s' is missing; set it to the ID of a secret defined with --object " + "secret,id=ID,file=FILE")
-                            .formatted(options.whole("key-secret")));
+                    "'%s' is missing; set it to the ID of a secret defined with --object secret,id=ID,file=FILE%s"
+                            .formatted(options.whole("key-secret"), WITHOUT_OBJECT));
         }
         byte[] password = secrets.find(id);
         if (password == null) {
-            throw options.invalid("there is no secret '%s': add --object secret,id=%s,file=FILE".formatted(id, id));
+            throw options.invalid(
+                    "there is no secret '%s': add --object secret,id=%s,file=FILE%s".formatted(id, id, WITHOUT_OBJECT));
         }
         return password;
     }

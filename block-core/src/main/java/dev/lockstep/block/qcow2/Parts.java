@@ -95,7 +95,8 @@ final class Parts {
             throw new BlockException(
                     Kind.INVALID,
                     "%s: the image is encrypted; pass encrypt.key-secret=ID,".formatted(file.description())
-                            + " and define the secret with --object secret,id=ID,file=FILE");
+                            + " and define the secret with --object secret,id=ID,file=FILE. If the command has no"
+                            + " --object, give it a copy from `lockstep img convert --decrypt`");
         }
         return new Tables(
                 file, header, l1, dataFile == null ? null : HostFile.ofData(dataFile), settings(header, options));
