@@ -40,8 +40,7 @@ import picocli.CommandLine.Parameters;
         })
 final class JoinCommand implements Callable<Integer> {
     /// Precedes the secret in an invitation. A shell takes that word for `-` and a redirection of standard input.
-    /// Scripts
-    /// pass it on as one argument, which is accepted too.
+    /// Scripts pass it on as one argument, which is accepted too.
     static final String HERE_STRING = "-<<<";
 
     private static final int KEY_INPUT_BYTES_MAX = 4096;
