@@ -144,8 +144,8 @@ class ImageNamesIT {
             strings = {
                 "nbd -t -f raw -k DIR/sock NAME",
                 "agent --name vm --hub unix:DIR/hub --state DIR/state --export unix:DIR/sock --disk V:raw=NAME",
-                "colo secondary --name vm -f raw --disk NAME --state DIR/state --buffers ram --listen unix:DIR/link"
-                        + " --export unix:DIR/sock --monitor unix:DIR/monitor"
+                "colo secondary --name vm -f raw --disk NAME --state DIR/state --mode colo --buffers ram"
+                        + " --listen unix:DIR/link --export unix:DIR/sock --monitor unix:DIR/monitor"
             })
     void a_server_exports_only_the_window(String command) throws IOException {
         String line = command.replace("NAME", window()).replace("DIR", directory.toString());

@@ -239,8 +239,10 @@ class VmSupervisorIT {
     void a_standby_guest_does_not_execute_code_that_the_primary_has_replaced() throws Exception {
         // Prints 'a' at each timer tick. The input 'b' overwrites the operand of that instruction.
         byte[] code = HexFormat.of().parseHex("baf80331c08ed8" + "b061ee" + "ec3c627503a2087c" + "fbf4ebf1");
-        try (FileChannel disk = FileChannel.open(a.disk(), StandardOpenOption.WRITE)) {
-            disk.write(ByteBuffer.wrap(code));
+        for (VmHost host : List.of(a, b)) {
+            try (FileChannel disk = FileChannel.open(host.disk(), StandardOpenOption.WRITE)) {
+                disk.write(ByteBuffer.wrap(code));
+            }
         }
         boot(VmRig.countingGuest(), VmRig.countingGuest());
         try (SocketChannel console = SocketChannel.open(UnixDomainSocketAddress.of(a.console()))) {
