@@ -43,24 +43,21 @@ final class PairLinks {
         return Integer.toHexString(key.hashCode()) + "-";
     }
 
+    /// Returns a link's state file, if that has a slot and the line that identifies a disk. The path of a device does
+    /// not count, because it may lead to another drive after a reboot.
     private static Optional<Path> follow(Path link, Path disk) {
         try {
             Path state = Files.readSymbolicLink(link);
+            List<String> facts = ImageIdentity.lines(disk);
             boolean hasSlot = Files.exists(Path.of(state + ".0")) || Files.exists(Path.of(state + ".1"));
-            return hasSlot && names(state, disk) ? Optional.of(state) : Optional.empty();
+            boolean namesDisk = facts.size() > 1
+                    && Files.readAllLines(state).stream()
+                            .map(ImageIdentity::withoutDeviceNumber)
+                            .anyMatch(line -> line.endsWith(ImageIdentity.withoutDeviceNumber(facts.get(1))));
+            return hasSlot && namesDisk ? Optional.of(state) : Optional.empty();
         } catch (IOException _) {
             // A state file that is deleted or unreadable proves nothing.
             return Optional.empty();
         }
-    }
-
-    /// Whether a state file has the line that identifies a disk. The path of a device does not count, because it may
-    /// lead to another drive after a reboot.
-    private static boolean names(Path state, Path disk) throws IOException {
-        List<String> facts = ImageIdentity.lines(disk);
-        return facts.size() > 1
-                && Files.readAllLines(state).stream()
-                        .map(ImageIdentity::withoutDeviceNumber)
-                        .anyMatch(line -> line.endsWith(ImageIdentity.withoutDeviceNumber(facts.get(1))));
     }
 }

@@ -16,9 +16,8 @@ import org.slf4j.LoggerFactory;
 /// Keeps other commands from writing one copy of a replicated disk. The other copies would lack those writes, and a
 /// resync or a vote would undo them.
 ///
-/// The state files beside the image are the evidence, even if the image is missing. [PairLinks] finds those of a block
-/// device. `img create` does not ask, because a node accepts an empty image as a replacement. The methods block if a
-/// drive hangs.
+/// The state files beside the image are the evidence, even if the image is missing; see also [PairLinks]. `img create`
+/// does not ask, because a node accepts an empty image as a replacement. The methods block if a drive hangs.
 ///
 /// @hidden
 public final class ReplicaState {
@@ -30,8 +29,7 @@ public final class ReplicaState {
 
     private ReplicaState() {}
 
-    /// Marks a file or a block device as a disk of a pair whose state is not beside it. The mark is beside a regular
-    /// file if possible, and otherwise in [PairLinks].
+    /// Marks a disk of a pair whose state is elsewhere: beside a regular file if possible, or else in [PairLinks].
     public static void link(Path image, Path state) {
         ImagePlace disk = ImagePlace.of(image.toAbsolutePath().toString());
         try {
@@ -39,11 +37,8 @@ public final class ReplicaState {
                 PairLinks.add(disk, state);
             }
         } catch (IOException e) {
-            LoggerFactory.getLogger(ReplicaState.class)
-                    .warn(
-                            "cannot keep other commands from writing {} while this node is stopped: {}. Set LOCKSTEP_STATE_DIR to a writable directory",
-                            image,
-                            FileErrors.describe(e));
+            String problem = "other commands can write {}: {}. Set LOCKSTEP_STATE_DIR to a writable directory";
+            LoggerFactory.getLogger(ReplicaState.class).warn(problem, image, FileErrors.describe(e));
         }
     }
 
@@ -63,14 +58,14 @@ public final class ReplicaState {
 
     /// Fails if an image is the disk of a pair's node.
     public static void requireOutsidePair(Options image) throws BlockException {
+        ImagePlace disk = storageOf(image);
         // A node whose first start has failed has a lock file, but no slot of its state.
         Optional<String> file = Stream.of(PAIR_SUFFIX + ".0", PAIR_SUFFIX + ".1", LINK_SUFFIX)
-                .flatMap(suffix -> findBeside(image, suffix).stream())
+                .flatMap(suffix -> findBeside(disk, suffix).stream())
                 .findFirst();
         if (file.isPresent()) {
             throw insidePair(file.get(), "'%s%s'*".formatted(file.get(), PAIR_SUFFIX));
         }
-        ImagePlace disk = storageOf(image);
         Optional<Path> state = FileCalls.call(() -> PairLinks.findState(disk));
         if (state.isPresent()) {
             // A pattern could match other files, because the operator has chosen this name.
@@ -95,7 +90,7 @@ public final class ReplicaState {
 
     /// Fails if an image is the child of a quorum.
     static void requireOutsideQuorum(Options image) throws BlockException {
-        Optional<String> file = findBeside(image, LocalSite.SUFFIX);
+        Optional<String> file = findBeside(storageOf(image), LocalSite.SUFFIX);
         if (file.isPresent()) {
             throw new BlockException(
                     Kind.INVALID,
@@ -106,8 +101,7 @@ public final class ReplicaState {
     }
 
     /// Returns the name of an image's file, as given or without symbolic links, that has a state file with this suffix.
-    private static Optional<String> findBeside(Options image, String suffix) {
-        ImagePlace place = storageOf(image);
+    private static Optional<String> findBeside(ImagePlace place, String suffix) {
         return FileCalls.call(() -> Stream.of(place.given(), place.name())
                 .filter(name -> name.startsWith("/") && Files.exists(Path.of(name + suffix)))
                 .findFirst());
