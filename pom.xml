@@ -432,6 +432,8 @@
             <configuration>
               <quiet>true</quiet>
               <doclint>all,-missing</doclint>
+              <!-- `./package library` derives these from it/api/documented-names.txt. -->
+              <sourceFileIncludes>${lockstep.api}</sourceFileIncludes>
               <additionalJOption>-J${lockstep.jit}</additionalJOption>
             </configuration>
             <executions>

@@ -49,16 +49,10 @@
       <scope>test</scope>
     </dependency>
     <dependency>
-      <!-- ApiTest reads the classes of every library module, so all must be built first. -->
+      <!-- ApiTest loads the JUnit extensions. -->
       <groupId>dev.lockstep</groupId>
       <artifactId>colo-junit</artifactId>
       <version>${project.version}</version>
-      <scope>test</scope>
-    </dependency>
-    <dependency>
-      <groupId>com.github.siom79.japicmp</groupId>
-      <artifactId>japicmp</artifactId>
-      <version>1.1.0</version>
       <scope>test</scope>
     </dependency>
   </dependencies>

@@ -34,7 +34,7 @@ class AffectedTest {
         "docs/qmp.md, QmpDocumentTest, ManualIT",
         "docs/library.md, LibraryGuideTest ApiTest InstallIT, ManualIT",
         "docs/monitoring/alerts.yml, MetricsIT, ManualIT",
-        "it/api/exceptions.txt, ApiTest ReleasedFlagsTest ReleaseCompatibilityIT, PairIT",
+        "it/api/documented-names.txt, ApiTest ReleasedFlagsTest ReleaseCompatibilityIT, PairIT",
         "it/runs.txt, TiersTest, PairIT",
         SYSTEM_TESTS + "image/ImgIT.java, ImgIT, ImgCopyIT ApiTest",
         SYSTEM_TESTS + "Guide.java, SystemIT PackageIT, PairIT",

@@ -58,18 +58,6 @@ class ArchitectureTest {
             cluster.status cluster.service cluster.training
             """.split("\\s+", 0));
 
-    /// The dependencies of current types on deprecated ones that a released signature forces.
-    private static final Set<String> FORCED_DEPENDENCIES = Set.of(
-            // A superclass, so that programs can assign to variables of the released type.
-            "Change -> Drain",
-            "DirtyBitmap -> PersistentBitmap",
-            "SectorCipher -> AesXts",
-            // The only implementation, which programs match in a switch.
-            "Bool -> Truth",
-            "Directory -> Folder",
-            // A record component.
-            "RemoteOptions -> Patience");
-
     /// The members that read a clock, sleep, start a thread, wait with a time-out or draw a random number.
     private static final Pattern REAL_RUNTIME = Pattern.compile(String.join(
             "|",
@@ -154,27 +142,19 @@ class ArchitectureTest {
                 .check(PRODUCT);
     }
 
-    /// Ignores the dependencies of deprecated types, which cannot leave their released packages, and those of
-    /// the dirty bitmaps on their deprecated superclass.
     @Test
     void packages_have_no_cycles() {
         slices().matching("dev.lockstep.(**)")
                 .should()
                 .beFreeOfCycles()
-                .ignoreDependency(describe("deprecated", ArchitectureTest::isDeprecated), alwaysTrue())
-                .ignoreDependency(
-                        resideInAPackage("dev.lockstep.block.bitmap"),
-                        name("dev.lockstep.block.qcow2.bitmaps.PersistentBitmap"))
                 .check(PRODUCT);
     }
 
-    /// Ignores the same dependencies as [#packages_have_no_cycles].
     @Test
     void sources_have_no_cycles() throws IOException {
         assertEquals(
                 List.of(),
                 PackageGraph.read(productSources(".*"))
-                        .without("PersistentBitmap")
                         .cycles());
     }
 
@@ -197,7 +177,7 @@ class ArchitectureTest {
         assertEquals(
                 new TreeSet<>(CLUSTER_ORDER),
                 new TreeSet<>(sources.stream().map(PackageGraph::packageOf).toList()),
-                "Give each package its place in CLUSTER_ORDER and in ARCHITECTURE.md");
+                "Give each package its place in CLUSTER_ORDER and in cluster/README.md");
         assertEquals(
                 List.of(),
                 PackageGraph.read(sources).references().stream()
@@ -247,7 +227,7 @@ class ArchitectureTest {
                         .toList());
     }
 
-    /// The types of `colo.machine` are left out, because the released ones cannot move.
+    /// The types of `colo.machine` are left out, because its sealed types must share a package.
     @Test
     void the_packages_of_the_pair_and_the_cluster_are_small() throws IOException {
         Map<String, Integer> sizes = new TreeMap<>();
@@ -268,40 +248,6 @@ class ArchitectureTest {
                 .filter(it -> it.toString().contains("/src/main/java/dev/lockstep/"))
                 .sorted()
                 .toList();
-    }
-
-    /// Bridge methods, and the interfaces that make the compiler emit them, count as deprecated.
-    @Test
-    void only_deprecated_code_depends_on_deprecated_types() {
-        Set<String> found = new TreeSet<>();
-        for (JavaClass type : PRODUCT) {
-            for (Dependency dependency : type.getDirectDependenciesFromSelf()) {
-                JavaClass target = dependency.getTargetClass().getBaseComponentType();
-                if (target.getName().startsWith("dev.lockstep.")
-                        && isDeprecated(target)
-                        && !isDeprecated(type)
-                        && !(type.isInterface() && type.getSimpleName().endsWith("Bridge"))
-                        && !isInDeprecatedMember(dependency)) {
-                    found.add(type.getSimpleName() + " -> " + target.getSimpleName());
-                }
-            }
-        }
-        assertEquals(new TreeSet<>(FORCED_DEPENDENCIES), found);
-    }
-
-    private static boolean isDeprecated(JavaClass type) {
-        return type.isAnnotatedWith(Deprecated.class)
-                || type.getEnclosingClass()
-                        .filter(ArchitectureTest::isDeprecated)
-                        .isPresent();
-    }
-
-    /// ArchUnit names the member that a dependency comes from only in its description.
-    private static boolean isInDeprecatedMember(Dependency dependency) {
-        return dependency.getOriginClass().getMembers().stream()
-                .filter(member -> member.isAnnotatedWith(Deprecated.class)
-                        || member.getModifiers().contains(JavaModifier.BRIDGE))
-                .anyMatch(member -> dependency.getDescription().startsWith(member.getDescription()));
     }
 
     /// The packages `core`, `pair` and `members` have public fields only so that they can reach each other.

@@ -35,27 +35,18 @@ record PackageGraph(List<Reference> references) {
                 .replace('/', '.');
     }
 
-    /// Leaves out the references of deprecated types, which cannot leave their released packages.
     static PackageGraph read(List<Path> sources) throws IOException {
         List<Reference> references = new ArrayList<>();
         for (Path source : sources) {
             String code = COMMENT_OR_STRING.matcher(Files.readString(source)).replaceAll("");
             String type = source.getFileName().toString().replace(".java", "");
-            if (!code.contains("\n@Deprecated")) {
                 TYPE.matcher(code)
                         .results()
                         .map(it -> new Reference(packageOf(source), type, it.group(1), it.group(2)))
                         .filter(it -> !it.from().equals(it.to()))
                         .forEach(references::add);
-            }
         }
         return new PackageGraph(references);
-    }
-
-    /// Returns a graph without the references to a type.
-    PackageGraph without(String type) {
-        return new PackageGraph(
-                references.stream().filter(it -> !it.toType().equals(type)).toList());
     }
 
     /// Returns a shortest chain of references to each package that a package reaches. It reaches itself only in a

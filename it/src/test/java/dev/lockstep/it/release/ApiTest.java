@@ -3,199 +3,112 @@ package dev.lockstep.it.release;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import japicmp.cmp.JApiCmpArchive;
-import japicmp.cmp.JarArchiveComparator;
-import japicmp.cmp.JarArchiveComparatorOptions;
-import japicmp.model.AccessModifier;
-import japicmp.model.JApiBehavior;
-import japicmp.model.JApiChangeStatus;
-import japicmp.model.JApiClass;
-import japicmp.model.JApiCompatibility;
-import japicmp.model.JApiCompatibilityChange;
+import dev.lockstep.block.Checkout;
+import dev.lockstep.it.Releases;
 import java.io.IOException;
-import java.lang.reflect.Modifier;
+import java.lang.classfile.ClassFile;
+import java.lang.classfile.constantpool.ClassEntry;
+import java.lang.classfile.constantpool.MemberRefEntry;
+import java.lang.classfile.constantpool.PoolEntry;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
-import java.util.HashSet;
+import java.util.Collection;
 import java.util.List;
-import java.util.Map;
 import java.util.Set;
-import java.util.stream.Collectors;
+import java.util.TreeSet;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
 import java.util.stream.Stream;
-import java.util.zip.ZipFile;
-import javassist.CtClass;
+import javax.tools.ToolProvider;
 import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Test;
-import org.junit.jupiter.params.ParameterizedTest;
-import org.junit.jupiter.params.provider.MethodSource;
+import org.junit.jupiter.api.io.TempDir;
 
-/// Compares the library modules with each release in `it/api`, using japicmp.
-///
-/// Additions are allowed. A change that stops a program from compiling or linking fails, unless
-/// `it/api/exceptions.txt` lists the type or member.
+/// Compares the library's API, which `it/api/documented-names.txt` lists, with the previous release and the guides.
 class ApiTest {
-    private static final Path ROOT = Path.of("..").toAbsolutePath().normalize();
-    private static final Path BASELINES = ROOT.resolve("it/api");
+    private static final Pattern EXAMPLE = Pattern.compile("(?s)```java\n(.*?\nclass (\\w+).*?)```");
 
-    private static byte[] current = {};
-    private static List<String> types = List.of();
+    private static List<String> names = List.of();
+    private static Set<String> current = Set.of();
 
     @BeforeAll
-    static void readClasses() throws IOException {
-        ApiStubs stubs = new ApiStubs(ROOT, false);
-        current = stubs.jar();
-        types = stubs.apiTypes();
-    }
-
-    static List<Path> releases() throws IOException {
-        try (Stream<Path> files = Files.list(BASELINES)) {
-            return files.filter(file -> file.toString().endsWith(".jar"))
-                    .sorted()
-                    .toList();
-        }
-    }
-
-    @ParameterizedTest
-    @MethodSource("releases")
-    void programs_written_against_a_release_still_compile_and_link(Path release) throws IOException {
-        List<String> exceptions = exceptions();
-        List<String> breaks = breaks(Files.readAllBytes(release), current).stream()
-                .filter(found -> exceptions.stream().noneMatch(name -> covers(name, found)))
+    static void describeThisBuild() throws Exception {
+        names = Files.readAllLines(Releases.RECORDS.resolve("documented-names.txt")).stream()
+                .filter(line -> !line.isEmpty() && !line.startsWith("#"))
                 .toList();
-        assertTrue(
-                breaks.isEmpty(),
-                () -> "%s is broken. Keep these as deprecated forwards (see CONTRIBUTING.md):\n%s"
-                        .formatted(release.getFileName(), String.join("\n", breaks)));
+        current = ApiSignatures.of(names);
+        // The record for the next release.
+        Files.write(Path.of("target/api.txt"), current);
     }
 
     @Test
-    void the_check_finds_the_breaks_between_the_first_two_releases() throws IOException {
-        List<String> breaks = breaks(
-                Files.readAllBytes(BASELINES.resolve("e9fe883.jar")),
-                Files.readAllBytes(BASELINES.resolve("1e432fad.jar")));
-        for (String name :
-                List.of("block.open.ByteCount", "nbd.Export#Export", "colo.Side#quit", "block.graph.Graph#drain")) {
-            assertTrue(breaks.stream().anyMatch(found -> covers("dev.lockstep." + name, found)), name);
-        }
+    void programs_written_against_a_release_still_compile_and_link() throws IOException {
+        List<String> released = Files.readAllLines(Releases.RECORDS.resolve(Releases.PREVIOUS + "-api.txt"));
+        assertEquals(List.of(), breaks(released, current));
     }
 
     @Test
-    void the_record_of_a_release_omits_the_members_that_its_javadoc_hides() throws IOException {
-        List<String> omitted = breaks(current, new ApiStubs(ROOT, true).jar());
-        for (String name : List.of("qmp.QmpServer#markChanged", "qmp.QmpServer$Volumes")) {
-            assertTrue(omitted.stream().anyMatch(found -> covers("dev.lockstep." + name, found)), name);
-        }
-        // Only one of the overloads is hidden.
-        assertEquals(
-                List.of("dev.lockstep.qmp.QmpClient#connect(Address, Duration, ClientTls, String, Listener)"),
-                omitted.stream()
-                        .filter(found -> covers("dev.lockstep.qmp.QmpClient#connect", found))
-                        .map(found -> found.replaceFirst(" \\w+$", ""))
-                        .toList());
+    void a_changed_signature_and_a_new_abstract_method_are_found() {
+        List<String> released = List.of("T is T", "T#size() int");
+        List<String> changed = List.of("T is T", "T#size() long", "T requires name()", "New requires name()");
+        assertEquals(List.of("T#size() int", "T requires name()"), breaks(released, changed));
+    }
+
+    private static List<String> breaks(Collection<String> released, Collection<String> now) {
+        Stream<String> lost = released.stream().filter(it -> !now.contains(it) && !it.contains(ApiSignatures.REQUIRES));
+        Stream<String> required = now.stream()
+                .filter(it -> it.contains(ApiSignatures.REQUIRES) && !released.contains(it))
+                .filter(it -> released.stream().anyMatch(old -> nameOf(old).equals(nameOf(it))));
+        return Stream.concat(lost, required).toList();
+    }
+
+    private static String nameOf(String line) {
+        return line.split("[ (]", 2)[0];
     }
 
     @Test
-    void the_javadoc_shows_only_released_and_documented_types() throws IOException {
-        Set<String> released = new HashSet<>();
-        for (Path release : releases()) {
-            try (ZipFile jar = new ZipFile(release.toFile())) {
-                jar.stream()
-                        .forEach(entry -> released.add(
-                                entry.getName().replace(".class", "").replace('/', '.')));
+    void each_listed_name_exists() {
+        Set<String> missing = new TreeSet<>(names);
+        current.forEach(it -> missing.remove(nameOf(it)));
+        assertEquals(Set.of(), missing);
+    }
+
+    @Test
+    void each_name_in_the_examples_of_the_guides_is_listed(@TempDir Path directory) throws IOException {
+        compileExamples(directory);
+        Set<String> used = new TreeSet<>();
+        try (Stream<Path> files = Files.list(directory)) {
+            for (Path file : files.filter(it -> it.toString().endsWith(".class")).toList()) {
+                ClassFile.of().parse(file).constantPool().forEach(entry -> used.add(nameOf(entry)));
             }
         }
-        exceptions().forEach(released::remove);
-        Set<String> documented = Set.copyOf(
-                List.of(Files.readString(ROOT.resolve("docs/library.md")).split("\\W+")));
-        List<String> unmarked = types.stream()
-                .map(name -> name.replace('/', '.'))
-                .filter(name ->
-                        !name.contains("$") && !released.contains(name) && !documented.contains(simpleName(name)))
-                .toList();
-        assertTrue(
-                unmarked.isEmpty(),
-                () -> "End the class comment of these types with `/// @hidden`, or document them in docs/library.md:\n"
-                        + String.join("\n", unmarked));
+        assertTrue(used.contains("dev.lockstep.nbd.server.NbdServer#serve"), used::toString);
+        used.removeIf(it -> !it.startsWith("dev.lockstep.") || names.contains(it));
+        assertEquals(Set.of(), used, "add these to it/api/documented-names.txt");
     }
 
-    private static List<String> exceptions() throws IOException {
-        return Files.readAllLines(BASELINES.resolve("exceptions.txt")).stream()
-                .filter(line -> !line.isBlank() && !line.startsWith("#"))
-                .map(String::strip)
-                .toList();
-    }
-
-    /// An exception for a type also covers its members and nested types.
-    private static boolean covers(String exception, String found) {
-        return found.equals(exception)
-                || (found.startsWith(exception) && " #$(".indexOf(found.charAt(exception.length())) >= 0);
-    }
-
-    /// Lists the incompatible changes as `TYPE#MEMBER(PARAMETERS) CHANGE`.
-    private static List<String> breaks(byte[] before, byte[] after) {
-        JarArchiveComparatorOptions options = new JarArchiveComparatorOptions();
-        options.setAccessModifier(AccessModifier.PROTECTED);
-        options.setIncludeSynthetic(true);
-        options.setNoAnnotations(true);
-        options.getIgnoreMissingClasses().setIgnoreAllMissingClasses(true);
-        List<String> breaks = new ArrayList<>();
-        for (JApiClass type : new JarArchiveComparator(options)
-                .compare(new JApiCmpArchive(before, "1", "before"), new JApiCmpArchive(after, "2", "after"))) {
-            type.getOldClass()
-                    .filter(ApiTest::isPublic)
-                    .ifPresent(old -> elements(type)
-                            .forEach(element -> element.getValue().getCompatibilityChanges().stream()
-                                    .filter(change -> isNoticeable(change, old))
-                                    .forEach(change -> breaks.add(type.getFullyQualifiedName() + element.getKey() + " "
-                                            + change.getType()))));
+    private static void compileExamples(Path directory) throws IOException {
+        List<String> arguments = new ArrayList<>(List.of("-proc:none", "-cp", System.getProperty("java.class.path")));
+        for (String page : List.of("README.md", "docs/library.md")) {
+            Matcher example = EXAMPLE.matcher(Files.readString(Checkout.ROOT.resolve(page)));
+            while (example.find()) {
+                arguments.add(Files.writeString(directory.resolve(example.group(2) + ".java"), example.group(1))
+                        .toString());
+            }
         }
-        return breaks;
+        assertEquals(0, ToolProvider.getSystemJavaCompiler().run(null, null, null, arguments.toArray(String[]::new)));
     }
 
-    /// Lists a type, its supertypes and its members, each with the suffix that names it.
-    private static List<Map.Entry<String, JApiCompatibility>> elements(JApiClass type) {
-        List<Map.Entry<String, JApiCompatibility>> all = new ArrayList<>();
-        all.add(Map.entry("", type));
-        if (type.getChangeStatus() != JApiChangeStatus.REMOVED) {
-            all.add(Map.entry("", type.getSuperclass()));
-            // A type may drop a hidden interface, whose stub is not public.
-            type.getInterfaces().stream()
-                    .filter(parent ->
-                            parent.getChangeStatus() != JApiChangeStatus.REMOVED || isPublic(parent.getCtClass()))
-                    .forEach(parent -> all.add(Map.entry("", parent)));
-            type.getFields().forEach(field -> all.add(Map.entry("#" + field.getName(), field)));
-            type.getConstructors().forEach(member -> all.add(Map.entry(signature(member), member)));
-            type.getMethods().forEach(member -> all.add(Map.entry(signature(member), member)));
-        }
-        return all;
-    }
-
-    private static boolean isPublic(CtClass type) {
-        return Modifier.isPublic(type.getClassFile2().getAccessFlags());
-    }
-
-    private static boolean isNoticeable(JApiCompatibilityChange change, CtClass old) {
-        boolean constructible = old.isInterface() || old.getDeclaredConstructors().length > 0;
-        boolean extensible = constructible
-                && !Modifier.isFinal(old.getModifiers())
-                && old.getAttribute("PermittedSubclasses") == null;
-        return switch (change.getType()) {
-            case METHOD_ABSTRACT_NOW_DEFAULT -> false;
-            case CLASS_NOW_ABSTRACT, METHOD_NOW_ABSTRACT -> constructible;
-            case METHOD_NOW_FINAL, METHOD_ADDED_TO_INTERFACE, METHOD_ABSTRACT_ADDED_IN_IMPLEMENTED_INTERFACE ->
-                extensible;
-            default -> !(change.isBinaryCompatible() && change.isSourceCompatible());
+    private static String nameOf(PoolEntry entry) {
+        return switch (entry) {
+            case ClassEntry type -> type.asInternalName().replace('/', '.');
+            case MemberRefEntry member -> {
+                String owner = nameOf(member.owner());
+                String simpleName = owner.replaceAll(".*[.$]", "");
+                yield owner + "#" + member.name().stringValue().replace("<init>", simpleName);
+            }
+            default -> "";
         };
-    }
-
-    private static String signature(JApiBehavior member) {
-        return member.getParameters().stream()
-                .map(parameter -> simpleName(parameter.getType()))
-                .collect(Collectors.joining(", ", "#" + simpleName(member.getName()) + "(", ")"));
-    }
-
-    private static String simpleName(String name) {
-        return name.replaceAll(".*[.$]", "");
     }
 }
