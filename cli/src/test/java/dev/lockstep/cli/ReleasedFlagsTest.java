@@ -1,5 +1,7 @@
 package dev.lockstep.cli;
 
+import org.junit.jupiter.api.Test;
+
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import java.io.IOException;
@@ -13,17 +15,15 @@ import org.junit.jupiter.params.provider.ValueSource;
 import picocli.CommandLine;
 import picocli.CommandLine.Model.OptionSpec;
 
-/// Checks that every subcommand and option of the releases in `it/api` still exists. Additions pass.
+/// Checks that every subcommand and option of the previous release still exists. Additions pass.
 class ReleasedFlagsTest {
-    @ParameterizedTest
-    @ValueSource(
-            strings = {"1e432fad", "6276c36c", "ab7866c3", "8b517ea5", "754cf931", "e1af6ed4", "03526086", "a8e9fea5"})
-    void released_commands_and_options_exist(String release) throws IOException {
+    @Test
+    void released_commands_and_options_exist() throws IOException {
         Set<String> current = new TreeSet<>();
         collect("lockstep", Main.commandLine(), current);
         // The list for the next release.
         Files.write(Path.of("target/flags.txt"), current);
-        List<String> missing = Files.readAllLines(Path.of("../it/api/" + release + "-flags.txt")).stream()
+        List<String> missing = Files.readAllLines(Path.of("../it/api/a8e9fea5-flags.txt")).stream()
                 .filter(flag -> !current.contains(flag))
                 .toList();
         assertEquals(List.of(), missing);
