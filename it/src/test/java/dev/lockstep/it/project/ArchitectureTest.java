@@ -1,15 +1,11 @@
 package dev.lockstep.it.project;
 
-import static com.tngtech.archunit.base.DescribedPredicate.alwaysTrue;
-import static com.tngtech.archunit.base.DescribedPredicate.describe;
 import static com.tngtech.archunit.core.domain.JavaClass.Predicates.resideInAPackage;
-import static com.tngtech.archunit.core.domain.properties.HasName.Predicates.name;
 import static com.tngtech.archunit.lang.syntax.ArchRuleDefinition.noClasses;
 import static com.tngtech.archunit.lang.syntax.ArchRuleDefinition.noMethods;
 import static com.tngtech.archunit.library.dependencies.SlicesRuleDefinition.slices;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
-import com.tngtech.archunit.core.domain.Dependency;
 import com.tngtech.archunit.core.domain.JavaAccess;
 import com.tngtech.archunit.core.domain.JavaClass;
 import com.tngtech.archunit.core.domain.JavaClasses;
@@ -144,18 +140,12 @@ class ArchitectureTest {
 
     @Test
     void packages_have_no_cycles() {
-        slices().matching("dev.lockstep.(**)")
-                .should()
-                .beFreeOfCycles()
-                .check(PRODUCT);
+        slices().matching("dev.lockstep.(**)").should().beFreeOfCycles().check(PRODUCT);
     }
 
     @Test
     void sources_have_no_cycles() throws IOException {
-        assertEquals(
-                List.of(),
-                PackageGraph.read(productSources(".*"))
-                        .cycles());
+        assertEquals(List.of(), PackageGraph.read(productSources(".*")).cycles());
     }
 
     @Test

@@ -47,7 +47,17 @@ class ManualStructureTest {
     @Test
     void every_link_leads_to_a_file_and_a_heading() throws IOException {
         List<String> broken = new ArrayList<>();
-        for (String directory : List.of("", "docs", "docs/design", "block-core", "nbd-server", "colo", "control", "recovery", "cluster", "it/api")) {
+        for (String directory : List.of(
+                "",
+                "docs",
+                "docs/design",
+                "block-core",
+                "nbd-server",
+                "colo",
+                "control",
+                "recovery",
+                "cluster",
+                "it/api")) {
             for (Path page : pages(directory)) {
                 for (String link : links(prose(page))) {
                     if (!resolves(page, link)) {

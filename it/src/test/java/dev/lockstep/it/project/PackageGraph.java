@@ -40,11 +40,11 @@ record PackageGraph(List<Reference> references) {
         for (Path source : sources) {
             String code = COMMENT_OR_STRING.matcher(Files.readString(source)).replaceAll("");
             String type = source.getFileName().toString().replace(".java", "");
-                TYPE.matcher(code)
-                        .results()
-                        .map(it -> new Reference(packageOf(source), type, it.group(1), it.group(2)))
-                        .filter(it -> !it.from().equals(it.to()))
-                        .forEach(references::add);
+            TYPE.matcher(code)
+                    .results()
+                    .map(it -> new Reference(packageOf(source), type, it.group(1), it.group(2)))
+                    .filter(it -> !it.from().equals(it.to()))
+                    .forEach(references::add);
         }
         return new PackageGraph(references);
     }

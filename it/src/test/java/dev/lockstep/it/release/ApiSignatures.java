@@ -61,7 +61,8 @@ final class ApiSignatures {
     private static Stream<String> describeMember(Class<?> type, String name) {
         Stream<Constructor<?>> constructors =
                 Stream.of(type.getConstructors()).filter(_ -> name.equals(type.getSimpleName()));
-        Stream<Method> methods = Stream.of(type.getMethods()).filter(it -> it.getName().equals(name));
+        Stream<Method> methods =
+                Stream.of(type.getMethods()).filter(it -> it.getName().equals(name));
         Stream<String> fields = Stream.of(type.getFields())
                 .filter(it -> it.getName().equals(name))
                 .map(it -> " " + it.getGenericType().getTypeName());

@@ -79,7 +79,8 @@ class ApiTest {
         compileExamples(directory);
         Set<String> used = new TreeSet<>();
         try (Stream<Path> files = Files.list(directory)) {
-            for (Path file : files.filter(it -> it.toString().endsWith(".class")).toList()) {
+            for (Path file :
+                    files.filter(it -> it.toString().endsWith(".class")).toList()) {
                 ClassFile.of().parse(file).constantPool().forEach(entry -> used.add(nameOf(entry)));
             }
         }

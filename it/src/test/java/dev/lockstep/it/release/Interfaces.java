@@ -148,7 +148,8 @@ final class Interfaces {
         return INSTANCE.matcher(name).matches() ? "*" : name;
     }
 
-    /// Checks that these kinds of server still have every name of the previous release, and that no released command of a
+    /// Checks that these kinds of server still have every name of the previous release, and that no released command of
+    /// a
     /// cluster requires a further argument.
     void assertCompatible(String... kinds) throws IOException {
         Files.write(Path.of("target/interfaces-%s.txt".formatted(kinds[0])), seen);
@@ -174,7 +175,8 @@ final class Interfaces {
     }
 
     private static Set<String> released(String... prefixes) throws IOException {
-        Set<String> released = new TreeSet<>(Files.readAllLines(Releases.RECORDS.resolve(Releases.PREVIOUS + "-interfaces.txt")));
+        Set<String> released =
+                new TreeSet<>(Files.readAllLines(Releases.RECORDS.resolve(Releases.PREVIOUS + "-interfaces.txt")));
         released.removeIf(line -> Stream.of(prefixes).noneMatch(line::startsWith));
         assertFalse(released.isEmpty());
         return released;

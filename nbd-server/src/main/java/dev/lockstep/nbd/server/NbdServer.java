@@ -128,10 +128,15 @@ public final class NbdServer implements AutoCloseable {
     /// @return the bound address, with the chosen port if 0 was requested
     /// @throws IOException if the address cannot be bound
     public Address listen(Address address) throws IOException {
-        return listen(address, IpFamilies.BOTH, true);
+        return listen(address, IpFamilies.BOTH);
     }
 
     /// Adds a listener that uses only the given IP versions.
+    public Address listen(Address address, IpFamilies families) throws IOException {
+        return listen(address, families, true);
+    }
+
+    /// Adds a listener for an address from the command line or the monitor.
     ///
     /// @param isExplicit false for a TCP address whose host the operator has omitted. The listener then admits only
     ///     this process's user and root, unless the options name networks or TLS authenticates the clients
