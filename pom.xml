@@ -39,7 +39,9 @@
     <prometheus.version>1.10.0</prometheus.version>
     <jackson.version>3.3.1</jackson.version>
     <zstd.version>1.6.0-3</zstd.version>
-    <httpcore.version>5.5.1</httpcore.version>
+    <commons-io.version>2.22.0</commons-io.version>
+    <httpclient.version>5.7</httpclient.version>
+    <aws-profiles.version>2.61.10</aws-profiles.version>
     <aws-client.version>0.1.24</aws-client.version>
     <grpc.version>1.86.0</grpc.version>
     <protobuf.version>4.37.1</protobuf.version>

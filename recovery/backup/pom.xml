@@ -23,6 +23,18 @@
       <groupId>com.github.davidmoten</groupId>
       <artifactId>aws-lightweight-client-java</artifactId>
     </dependency>
+    <dependency>
+      <groupId>software.amazon.awssdk</groupId>
+      <artifactId>profiles</artifactId>
+      <version>${aws-profiles.version}</version>
+      <exclusions>
+        <!-- Only the SDK's asynchronous clients use it. -->
+        <exclusion>
+          <groupId>org.reactivestreams</groupId>
+          <artifactId>reactive-streams</artifactId>
+        </exclusion>
+      </exclusions>
+    </dependency>
   </dependencies>
   <profiles>
     <profile>
