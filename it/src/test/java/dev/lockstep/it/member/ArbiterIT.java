@@ -28,6 +28,7 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Optional;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import org.junit.jupiter.api.AfterEach;
@@ -239,7 +240,7 @@ class ArbiterIT {
     private static boolean isGranted(Arbiter arbiter, Identity shared, Role role)
             throws IOException, InterruptedException {
         try {
-            arbiter.grant(new Claim(shared, role, Claim.Terms.UNLESS_TAKEN));
+            arbiter.grant(new Claim(shared, role, Claim.Terms.UNLESS_TAKEN, Optional.empty()));
             return true;
         } catch (Arbiter.Refusal _) {
             return false;

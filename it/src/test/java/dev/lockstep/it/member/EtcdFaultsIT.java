@@ -43,8 +43,8 @@ import org.junit.jupiter.api.io.TempDir;
 class EtcdFaultsIT {
     private static final Identity SHARED = Identity.first(new Nonce(1, 2)).at(3);
     private static final Nonce PAIR = SHARED.pair();
-    private static final Claim PRIMARY = new Claim(SHARED, Role.PRIMARY, Terms.UNLESS_TAKEN);
-    private static final Claim SECONDARY = new Claim(SHARED, Role.SECONDARY, Terms.UNLESS_TAKEN);
+    private static final Claim PRIMARY = new Claim(SHARED, Role.PRIMARY, Terms.UNLESS_TAKEN, Optional.empty());
+    private static final Claim SECONDARY = new Claim(SHARED, Role.SECONDARY, Terms.UNLESS_TAKEN, Optional.empty());
 
     @TempDir
     Path directory;
@@ -145,7 +145,7 @@ class EtcdFaultsIT {
         assertThrows(IOException.class, () -> secondary.watch(PAIR));
         secondary.peerInSync(System.nanoTime());
         assertThrows(Arbiter.Refusal.class, () -> secondary.check(SECONDARY));
-        secondary.check(new Claim(SHARED, Role.SECONDARY, Terms.IN_ANY_CASE));
+        secondary.check(new Claim(SHARED, Role.SECONDARY, Terms.IN_ANY_CASE, Optional.empty()));
         secondary.peerInSync(System.nanoTime() + Duration.ofMinutes(1).toNanos());
         secondary.grant(SECONDARY);
     }

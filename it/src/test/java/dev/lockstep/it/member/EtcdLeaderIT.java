@@ -19,6 +19,7 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
 import java.util.Objects;
+import java.util.Optional;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
@@ -51,15 +52,16 @@ class EtcdLeaderIT {
                 retrying().untilAsserted(() -> primary.renew(FIRST.pair()));
                 retrying().untilAsserted(() -> secondary.watch(FIRST.pair()));
                 Identity shared = history(epoch);
-                Future<Boolean> one =
-                        threads.submit(() -> decide(primary, new Claim(shared, Role.PRIMARY, Terms.UNLESS_TAKEN)));
-                Future<Boolean> other =
-                        threads.submit(() -> decide(secondary, new Claim(shared, Role.SECONDARY, Terms.UNLESS_TAKEN)));
+                Future<Boolean> one = threads.submit(
+                        () -> decide(primary, new Claim(shared, Role.PRIMARY, Terms.UNLESS_TAKEN, Optional.empty())));
+                Future<Boolean> other = threads.submit(() ->
+                        decide(secondary, new Claim(shared, Role.SECONDARY, Terms.UNLESS_TAKEN, Optional.empty())));
                 leader.close();
                 assertNotEquals(one.get(), other.get(), "epoch " + epoch);
                 leader.restart();
             }
-            Claim afterExpiry = new Claim(history(LEADERS_KILLED + 1), Role.SECONDARY, Terms.IF_PRIMARY_IS_GONE);
+            Claim afterExpiry =
+                    new Claim(history(LEADERS_KILLED + 1), Role.SECONDARY, Terms.IF_PRIMARY_IS_GONE, Optional.empty());
             retrying().untilAsserted(() -> secondary.grant(afterExpiry));
         } finally {
             members.forEach(Etcd::close);

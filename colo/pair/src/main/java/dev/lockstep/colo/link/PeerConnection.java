@@ -189,11 +189,6 @@ public final class PeerConnection implements MemberAddresses, AutoCloseable {
         }
     }
 
-    /// Whether a range that is added to a disk of a pair's peer reads as zeroes.
-    public boolean growsWithZeroes(String disk) throws IOException, InterruptedException {
-        return link(Member.PEER).growsWithZeroes(disk);
-    }
-
     private PeerLink link(String member) throws IOException {
         PeerLink current = links.get(member);
         if (current == null) {

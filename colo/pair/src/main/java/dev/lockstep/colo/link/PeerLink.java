@@ -292,13 +292,6 @@ final class PeerLink implements AutoCloseable {
                 .asLong();
     }
 
-    /// Whether a range that is added to a disk of the peer reads as zeroes, unlike on a device of an earlier release.
-    boolean growsWithZeroes(String disk) throws IOException, InterruptedException {
-        return execute(LinkProtocol.encode(new Message.Grow(disk, 0)))
-                .path("zeroed")
-                .asBoolean(true);
-    }
-
     /// Runs a command, and returns an empty object if the peer's release lacks it.
     JsonNode executeOptional(LinkProtocol.Call call) throws IOException, InterruptedException {
         try {

@@ -10,11 +10,6 @@ import java.util.Optional;
 /// @param role the node's role in that history
 /// @param node the ID of the node
 public record Claim(Identity history, Role role, Terms terms, Optional<Nonce> node) {
-    /// Creates the claim of a release whose nodes have no IDs.
-    public Claim(Identity history, Role role, Terms terms) {
-        this(history, role, terms, Optional.empty());
-    }
-
     /// The conditions for granting a claim.
     public enum Terms {
         /// Unless the peer has been granted its claim, or a primary holds a lease. The peer is fenced first.

@@ -2,7 +2,6 @@ package dev.lockstep.colo.machine;
 
 import java.util.List;
 import java.util.Optional;
-import java.util.OptionalLong;
 import java.util.Set;
 
 /// The requests and replies between the two nodes.
@@ -40,7 +39,6 @@ public sealed interface Message {
     /// @param sameDisk whether the record is known to describe the secondary's disk
     /// @param diverged the secondary's write-intent bitmap, which the runtime of the asking node has merged
     ///     into its own before the reply reaches the machine
-    /// @param details empty if the secondary runs a release without modes
     /// @param view empty in a pair
     record Known(
             Optional<DurableRecord> record,
@@ -48,7 +46,7 @@ public sealed interface Message {
             boolean allowOverwrite,
             boolean sameDisk,
             Optional<Diverged> diverged,
-            Optional<Details> details,
+            Details details,
             Optional<View> view)
             implements Reply {
         /// Returns this reply with the content of the write-intent bitmap.
@@ -58,7 +56,7 @@ public sealed interface Message {
 
         /// Returns what the secondary's disks hold.
         public DiskContent content() {
-            return details.map(Details::content).orElse(DiskContent.OWN);
+            return details.content();
         }
     }
 
@@ -74,12 +72,12 @@ public sealed interface Message {
         public static final long RUNNING = Long.MAX_VALUE;
     }
 
-    /// The part of [Known] that releases with modes add.
+    /// The part of [Known] that describes the secondary's settings and its last session.
     ///
     /// @param wantsRole whether the secondary can serve the clients of a primary that has crashed, which should
     ///     therefore hand over to it
     /// @param upToDate whether the secondary's disk has every write that was acknowledged in its last session
-    /// @param stamp its last [Stamp], or 0 if it has none; empty if its release has no stamps
+    /// @param stamp its last [Stamp], or 0 if it has none
     /// @param content what its disks hold. The link of the asking node puts the result of a comparison here
     record Details(
             ModeChoice mode,
@@ -87,7 +85,7 @@ public sealed interface Message {
             Optional<Ownership> owner,
             boolean wantsRole,
             boolean upToDate,
-            OptionalLong stamp,
+            long stamp,
             DiskContent content) {}
 
     /// Begins a session, answered by [Joined].

@@ -25,11 +25,7 @@ public sealed interface Order {
     /// Swaps the roles of a running pair.
     ///
     /// @param to the member that becomes the primary; empty for any that is in sync
-    record Switchover(Optional<String> to) implements Order {
-        public Switchover() {
-            this(Optional.empty());
-        }
-    }
+    record Switchover(Optional<String> to) implements Order {}
 
     /// A change of the membership record. Repeating one has no effect.
     sealed interface Change extends Order {}
@@ -79,11 +75,10 @@ public sealed interface Order {
         }
     }
 
-    /// Grows a disk on both nodes.
+    /// Grows a disk on both nodes. The added range reads as zeroes.
     ///
     /// @param disk the disk's name; empty for the only one
-    /// @param zeroed whether the added range reads as zeroes; otherwise it is copied to the secondary
-    record Resize(String disk, long bytes, boolean zeroed) implements Order {}
+    record Resize(String disk, long bytes) implements Order {}
 
     /// Makes a client group the owner of the volume.
     ///

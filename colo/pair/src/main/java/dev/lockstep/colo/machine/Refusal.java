@@ -5,7 +5,7 @@ package dev.lockstep.colo.machine;
 /// @param code what programs decide by
 /// @param reason a sentence for the operator of the node that asked
 public record Refusal(Code code, String reason) {
-    /// The start of every refusal by a primary. Releases without codes match this text.
+    /// The start of every refusal by a primary.
     public static final String PRIMARY_PREFIX = "the other side is a primary itself";
 
     /// The kinds of refusal. A peer treats a code that it does not know as [#OTHER].

@@ -231,14 +231,8 @@ public interface ReplicaState {
         return Optional.empty();
     }
 
-    /// Returns where a failover goes that no operator ordered. It goes back to the checkpoint only for a second guest,
-    /// whose memory is there.
-    default FailoverTo automaticTarget() {
-        return FailoverTo.LATEST;
-    }
-
-    /// Returns where a failover goes whose order names no target. It differs from [#automaticTarget] only where no
-    /// failover is automatic: after an interrupted resync, and when a commit is repeated.
+    /// Returns where a failover goes whose order names no target. It differs from the target of an automatic failover
+    /// only after an interrupted resync, and when a commit is repeated.
     default FailoverTo defaultTarget() {
         return FailoverTo.LATEST;
     }

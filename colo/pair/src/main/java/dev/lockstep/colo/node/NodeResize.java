@@ -44,9 +44,7 @@ record NodeResize(NodeOptions options, NodeExecutor executor, PairNodes nodes) {
         } else if (node.hasMembers()
                 || node.state() == State.RUNNING
                 || (node.state() == State.DEGRADED && peerHasGrown(disk, bytes))) {
-            // Members copy the added range when they join again.
-            boolean zeroed = node.hasMembers() || executor.peer().growsWithZeroes(disk);
-            actor.order(new Order.Resize(disk, bytes, zeroed));
+            actor.order(new Order.Resize(disk, bytes));
             awaitMembers(actor);
         } else {
             throw new QmpException("a resize needs a running pair, and this node is "

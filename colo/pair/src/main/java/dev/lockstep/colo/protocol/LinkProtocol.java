@@ -30,7 +30,6 @@ import java.util.BitSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
-import java.util.OptionalLong;
 import java.util.Set;
 import java.util.concurrent.TimeUnit;
 import java.util.regex.Matcher;
@@ -404,7 +403,7 @@ public final class LinkProtocol {
         }
     }
 
-    /// Reads the description of a command's error. Only this method interprets the texts of releases without codes.
+    /// Reads the description of a command's error.
     public static Refusal refusal(String description) {
         Matcher coded = CODED.matcher(description);
         for (Refusal.Code code : Refusal.Code.values()) {
@@ -412,9 +411,7 @@ public final class LinkProtocol {
                 return new Refusal(code, coded.group(1));
             }
         }
-        return description.startsWith(Refusal.PRIMARY_PREFIX)
-                ? new Refusal(Refusal.Code.PEER_IS_PRIMARY, Refusal.PRIMARY_PREFIX)
-                : Refusal.of(description);
+        return Refusal.of(description);
     }
 
     /// Returns the command for a request.
@@ -422,11 +419,8 @@ public final class LinkProtocol {
         return switch (request) {
             case Message.Query _ -> new Call(QUERY, Json.object());
             case Message.Join join -> new Call(JOIN, encode(join));
-            case Message.Checkpoint(Nonce session, Nonce generation, long epoch, boolean withMemory) -> {
-                // Earlier releases reject the argument.
-                ObjectNode arguments = inSession(session, generation, epoch);
-                yield new Call(CHECKPOINT, withMemory ? arguments.put("with-memory", true) : arguments);
-            }
+            case Message.Checkpoint(Nonce session, Nonce generation, long epoch, boolean withMemory) ->
+                new Call(CHECKPOINT, inSession(session, generation, epoch).put("with-memory", withMemory));
             case Message.Leave(Nonce session, Nonce generation, long epoch) ->
                 new Call(LEAVE, inSession(session, generation, epoch));
             case Message.PeerStale(Identity identity) ->
@@ -529,9 +523,9 @@ public final class LinkProtocol {
         return reply.path("stopping").asBoolean();
     }
 
-    /// Whether the reply to a heartbeat confirms the session. Releases that do not tell count as confirming.
+    /// Whether the reply to a heartbeat confirms the session.
     public static boolean confirms(JsonNode reply) {
-        return reply.path("current").asBoolean(true);
+        return reply.path("current").asBoolean();
     }
 
     /// Reads the return value of a request's command.
@@ -589,16 +583,15 @@ public final class LinkProtocol {
                 .put("same-disk", known.sameDisk());
         known.record().ifPresent(record -> value.set("record", LinkJson.encode(record)));
         known.view().ifPresent(view -> value.set("member", MemberProtocol.encode(view)));
-        known.details().ifPresent(details -> {
-            value.put("mode", label(details.mode().mode()))
-                    .put("mode-source", label(details.mode().source()))
-                    .put("heartbeat-timeout-ms", details.heartbeatTimeoutNanos() / MILLI)
-                    .put("wants-role", details.wantsRole())
-                    .put("up-to-date", details.upToDate());
-            details.stamp().ifPresent(stamp -> value.put("stamp", stamp));
-            withContent(value, details.content());
-            details.owner().ifPresent(owner -> value.set("owner", LinkJson.encode(owner)));
-        });
+        Message.Details details = known.details();
+        value.put("mode", label(details.mode().mode()))
+                .put("mode-source", label(details.mode().source()))
+                .put("heartbeat-timeout-ms", details.heartbeatTimeoutNanos() / MILLI)
+                .put("wants-role", details.wantsRole())
+                .put("up-to-date", details.upToDate())
+                .put("stamp", details.stamp());
+        withContent(value, details.content());
+        details.owner().ifPresent(owner -> value.set("owner", LinkJson.encode(owner)));
         return withMarks(value, known.diverged());
     }
 
@@ -619,20 +612,16 @@ public final class LinkProtocol {
         return Optional.of(new Diverged(nonce(known, "whole-in"), BitSet.valueOf(regions)));
     }
 
-    private static Optional<Message.Details> details(JsonNode known) throws IOException {
-        if (!known.has("mode")) {
-            return Optional.empty();
-        }
-        return Optional.of(new Message.Details(
+    private static Message.Details details(JsonNode known) throws IOException {
+        return new Message.Details(
                 new ModeChoice(
                         constant(Mode.class, known, "mode"), constant(ModeChoice.Source.class, known, "mode-source")),
                 TimeUnit.MILLISECONDS.toNanos(integer(known, "heartbeat-timeout-ms")),
                 LinkJson.ownership(known.get("owner")),
                 bool(known, "wants-role"),
-                // Release 0.2.0-beta2 reports this only as a part of wants-role.
-                known.path("up-to-date").asBoolean(bool(known, "wants-role")),
-                known.has("stamp") ? OptionalLong.of(integer(known, "stamp")) : OptionalLong.empty(),
-                content(known)));
+                bool(known, "up-to-date"),
+                integer(known, "stamp"),
+                content(known));
     }
 
     private static ObjectNode encode(Message.Join join) {

@@ -199,7 +199,9 @@ class JoiningTest {
     }
 
     private static Message.Known known(Optional<DurableRecord> record) {
-        return new Message.Known(record, PEER_ID, false, true, Optional.empty(), Optional.empty(), Optional.empty());
+        Message.Details details = new Message.Details(
+                REJOINING.mode(), Timing.HEARTBEAT_TIMEOUT_NANOS, Optional.empty(), false, false, 0, DiskContent.OWN);
+        return new Message.Known(record, PEER_ID, false, true, Optional.empty(), details, Optional.empty());
     }
 
     private Step start(StartDecision decision, StoredState stored, SyncMode sync) {

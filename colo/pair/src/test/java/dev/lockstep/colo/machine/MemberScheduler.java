@@ -207,7 +207,7 @@ final class MemberScheduler {
             case STOP -> world.stop(host, world.random.nextLong(5_000));
             case RESIZE -> {
                 MemberHost primary = anyPrimary();
-                world.command(primary, new Order.Resize("", primary.size + 1, true));
+                world.command(primary, new Order.Resize("", primary.size + 1));
             }
             default -> {
                 if (isConverted()) {

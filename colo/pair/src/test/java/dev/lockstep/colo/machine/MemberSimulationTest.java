@@ -359,7 +359,7 @@ class MemberSimulationTest {
         forEachHistory(FAULT_HISTORIES, world -> {
             begin(world, world.any(List.of(2, 3, 5)), 0);
             Optional<Membership> before = world.arbiter.stored();
-            world.command(world.host("A"), new Order.Resize("", 1, true));
+            world.command(world.host("A"), new Order.Resize("", 1));
             world.settle();
             world.awaitWrite(0, 1_000, "the volume serves again in time");
             world.recover();

@@ -81,7 +81,7 @@ record Operator(PairWorld world, PairRuntime runtime, Settings settings) {
         if (isPrimary && host.up().state() == State.DEGRADED) {
             return roll < 8 ? new Order.Resync(force) : quit();
         } else if (isPrimary && world.negotiates && world.chance(50)) {
-            return world.chance(75) ? new Order.Switchover() : new Order.Resize("", 0, world.chance(70));
+            return world.chance(75) ? new Order.Switchover(Optional.empty()) : new Order.Resize("", 0);
         } else if (isPrimary) {
             return roll < 5 ? new Order.Checkpoint() : roll < 6 && !world.arbitrated ? new Order.GoAlone() : quit();
         }

@@ -144,7 +144,7 @@ final class SimulatedArbiter {
     /// Whether a node of a pair would be allowed to continue without its peer.
     boolean wouldGrant(Host host) {
         DurableRecord record = host.up().record().orElseThrow();
-        return new Claim(record.identity(), record.role(), Claim.Terms.UNLESS_TAKEN)
+        return new Claim(record.identity(), record.role(), Claim.Terms.UNLESS_TAKEN, Optional.empty())
                 .obstacle(granted, false)
                 .isEmpty();
     }

@@ -35,7 +35,14 @@ class SingleFaultTest {
                                         it.allowOverwrite(),
                                         it.sameDisk(),
                                         it.diverged(),
-                                        Optional.empty(),
+                                        new Message.Details(
+                                                it.details().mode(),
+                                                it.details().heartbeatTimeoutNanos(),
+                                                it.details().owner(),
+                                                /* wantsRole= */ false,
+                                                /* upToDate= */ false,
+                                                /* stamp= */ 0,
+                                                it.content()),
                                         Optional.empty()))
                         : event;
             }

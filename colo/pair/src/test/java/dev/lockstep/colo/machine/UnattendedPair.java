@@ -148,7 +148,7 @@ record UnattendedPair(PairWorld world, PairRuntime runtime, PairScheduler schedu
     private void loseArbiterReplies() {
         world.arbiter.losesReplies = true;
         if (world.chance(50)) {
-            scheduler.operator.command(world.a, new Order.Switchover());
+            scheduler.operator.command(world.a, new Order.Switchover(Optional.empty()));
             tick();
         } else {
             // The primary is paused for longer than the heartbeat time-out, and does not notice.
@@ -180,8 +180,8 @@ record UnattendedPair(PairWorld world, PairRuntime runtime, PairScheduler schedu
             scheduler.operator.command(
                     host,
                     world.chance(60)
-                            ? new Order.Switchover()
-                            : world.chance(50) ? new Order.Resize("", 0, true) : new Order.Quit(0));
+                            ? new Order.Switchover(Optional.empty())
+                            : world.chance(50) ? new Order.Resize("", 0) : new Order.Quit(0));
         }
         world.invariants.check();
     }

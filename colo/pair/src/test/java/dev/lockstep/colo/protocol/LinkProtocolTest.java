@@ -34,7 +34,6 @@ import java.util.BitSet;
 import java.util.Deque;
 import java.util.List;
 import java.util.Optional;
-import java.util.OptionalLong;
 import java.util.concurrent.atomic.AtomicReference;
 import org.jspecify.annotations.Nullable;
 import org.junit.jupiter.api.AfterEach;
@@ -104,10 +103,17 @@ class LinkProtocolTest {
 
     @Test
     void every_request_and_reply_arrives_as_it_was_sent() throws Exception {
+        Message.Details details = new Message.Details(
+                new ModeChoice(Mode.SYNC, ModeChoice.Source.EXPLICIT),
+                2_000_000_000L,
+                Optional.of(new Ownership(3, B)),
+                true,
+                true,
+                12,
+                DiskContent.CHECKING);
         check(
                 Message.Query.BEFORE_JOIN,
-                new Message.Known(
-                        Optional.of(RECORD), A, true, false, Optional.empty(), Optional.empty(), Optional.empty()));
+                new Message.Known(Optional.of(RECORD), A, true, false, Optional.empty(), details, Optional.empty()));
         check(
                 Message.Query.BEFORE_JOIN,
                 new Message.Known(
@@ -116,14 +122,7 @@ class LinkProtocolTest {
                         false,
                         true,
                         Optional.of(new Diverged(A, BitSet.valueOf(new long[] {5, 1 << 20}))),
-                        Optional.of(new Message.Details(
-                                new ModeChoice(Mode.SYNC, ModeChoice.Source.EXPLICIT),
-                                2_000_000_000L,
-                                Optional.of(new Ownership(3, B)),
-                                true,
-                                true,
-                                OptionalLong.of(12),
-                                DiskContent.CHECKING)),
+                        details,
                         Optional.empty()));
         check(new Message.Stamp(A, 13), new Message.Acknowledged());
         check(new Message.Stopping(A), new Message.Acknowledged());
@@ -175,14 +174,10 @@ class LinkProtocolTest {
     }
 
     @Test
-    void a_refusal_has_its_code_or_the_prefix_of_released_nodes() {
+    void a_refusal_has_only_a_known_code() {
         assertEquals(
                 new Refusal(Refusal.Code.SPLIT_BRAIN, "both served"),
                 LinkProtocol.refusal("both served [split-brain]"));
-        assertEquals(
-                Refusal.Code.PEER_IS_PRIMARY,
-                LinkProtocol.refusal("the other side is a primary itself; to follow it, start this disk")
-                        .code());
         assertEquals(Refusal.of("no [such-code]"), LinkProtocol.refusal("no [such-code]"));
     }
 

@@ -242,7 +242,7 @@ final class ReplicaCommands implements MemberNode {
                 throw new IOException(refuse.refusal().reason());
             }
         } else {
-            order(new Order.Resize(disk, bytes, true));
+            order(new Order.Resize(disk, bytes));
             if (!replica.await(node -> node.role() == Role.PRIMARY && !node.holdsWrites(), IO_NANOS)) {
                 throw new QmpException(
                         "the primary's disk has grown, but too few members have followed; see `lockstep colo status`");

@@ -72,16 +72,10 @@ public class PeerState implements Cloneable {
     /// Primary: the heartbeat time-out of the secondary; the largest value if it is unknown.
     public long heartbeatTimeoutNanos = Long.MAX_VALUE;
 
-    /// Primary: whether the secondary's release has stamps.
-    public boolean storesStamps;
-
     /// Primary: the stamp that was last sent in this session, and the number of that call until it is answered.
     long sentStamp;
 
     long stampCall;
-
-    /// Primary: whether the secondary's release records the volume's owner.
-    public boolean tracksOwner;
 
     /// Primary: the ownership that the secondary of this session has confirmed.
     public Optional<Ownership> replicatedOwner = Optional.empty();

@@ -16,7 +16,6 @@ import dev.lockstep.colo.machine.core.Operation.Growing;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Optional;
-import java.util.OptionalLong;
 import java.util.stream.Stream;
 
 /// The session of a secondary with its primary, as far as both protocols treat it alike.
@@ -194,7 +193,7 @@ public final class SecondarySession {
                 node.owner,
                 wantsRole,
                 upToDate,
-                OptionalLong.of(node.stamp),
+                node.stamp,
                 node.content);
         return new Message.Known(
                 node.reportedRecord(),
@@ -202,7 +201,7 @@ public final class SecondarySession {
                 node.allowOverwrite,
                 node.isDiskUnchanged(),
                 Optional.empty(),
-                Optional.of(details),
+                details,
                 view);
     }
 

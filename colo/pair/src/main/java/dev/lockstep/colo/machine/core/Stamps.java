@@ -45,17 +45,12 @@ public final class Stamps {
 
     /// Returns the stamp in a node's answer; 0 if it has none.
     public static long of(Message.Known known) {
-        return known.details().map(it -> it.stamp().orElse(0)).orElse(0L);
-    }
-
-    /// Whether the release of a node that has answered has stamps.
-    public static boolean areStoredBy(Message.Known known) {
-        return known.details().filter(it -> it.stamp().isPresent()).isPresent();
+        return known.details().stamp();
     }
 
     /// Whether a secondary has yet to store the primary's stamp.
     public static boolean isPending(Transition<?> t, PeerState peer) {
-        return peer.storesStamps && (peer.stampCall != 0 || peer.sentStamp != t.node.stamp);
+        return peer.stampCall != 0 || peer.sentStamp != t.node.stamp;
     }
 
     /// Lets the next write begin a round at once.

@@ -93,9 +93,7 @@ public final class VolumeOwnership {
 
     /// Whether the secondary of a session has yet to confirm the owner.
     public static boolean isPending(Transition<?> t, PeerState peer) {
-        return peer.session.isPresent()
-                && peer.tracksOwner
-                && (peer.ownerCall != 0 || !t.node.owner.equals(peer.replicatedOwner));
+        return peer.session.isPresent() && (peer.ownerCall != 0 || !t.node.owner.equals(peer.replicatedOwner));
     }
 
     /// Notes that a store, which includes the owner, has begun.

@@ -224,7 +224,7 @@ final class Election {
         if (t.node.operation instanceof MemberOperation.Founding) {
             found(t, member, known.filter(_ -> !foreign), outcome);
         } else if (!foreign && known.isPresent() && known.get().record().isPresent()) {
-            t.node.owner = Ownership.newer(t.node.owner, known.get().details().flatMap(Message.Details::owner));
+            t.node.owner = Ownership.newer(t.node.owner, known.get().details().owner());
             known.get()
                     .view()
                     .flatMap(it -> it.enrolment().membership())
@@ -322,8 +322,7 @@ final class Election {
         List<String> able = t.membership().inSync().stream()
                 .filter(name -> name.equals(t.name())
                         || Optional.ofNullable(responders.get(name))
-                                .flatMap(Message.Known::details)
-                                .filter(Message.Details::upToDate)
+                                .filter(known -> known.details().upToDate())
                                 .isPresent())
                 .sorted()
                 .toList();

@@ -116,7 +116,7 @@ final class MemberLeaving {
 
     /// Each member is grown when it joins again, so no write to the new range is acknowledged without it.
     private static void drained(MemberTransition t, MemberOperation.Leaving operation) {
-        if (operation.order() instanceof Order.Resize(String disk, long bytes, boolean _)) {
+        if (operation.order() instanceof Order.Resize(String disk, long bytes)) {
             for (MemberPeer member : t.node.members.values()) {
                 MemberSession.end(t, member, "the disk is being resized");
                 member.droppableNanos = t.nanos + t.settings.ioTimeoutNanos();

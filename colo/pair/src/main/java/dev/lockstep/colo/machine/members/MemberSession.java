@@ -102,11 +102,11 @@ final class MemberSession {
                 return;
             }
         }
-        if (known.details().filter(it -> it.mode().mode() == Mode.SYNC).isEmpty() || !t.hasRandom()) {
+        Message.Details details = known.details();
+        if (details.mode().mode() != Mode.SYNC || !t.hasRandom()) {
             lose(t, member, "it does not run in sync mode");
             return;
         }
-        Message.Details details = known.details().orElseThrow();
         if (sameVolume) {
             t.node.owner = Ownership.newer(t.node.owner, details.owner());
         }
@@ -125,7 +125,7 @@ final class MemberSession {
         boolean survivor = current
                 && details.upToDate()
                 && !Recency.hasOwnLoss(known.record().orElseThrow().identity(), ours);
-        boolean restarted = current && !survivor && Recency.hasCopy(known) && Stamps.areStoredBy(known);
+        boolean restarted = current && !survivor && Recency.hasCopy(known);
         if (restarted
                 && t.membership().minimum() == 1
                 && t.node.state == State.WAITING
@@ -152,8 +152,6 @@ final class MemberSession {
                         new Message.Admission(t.membership(), member.name, Sweep.last(t.node), survivor, restarted)),
                 Optional.empty());
         member.join = Optional.of(join);
-        member.tracksOwner = true;
-        member.storesStamps = Stamps.areStoredBy(known);
         member.incomplete = !sameVolume || !Recency.hasCopy(known);
         member.heartbeatTimeoutNanos = details.heartbeatTimeoutNanos();
         member.confirmedNanos = t.nanos;
@@ -319,8 +317,6 @@ final class MemberSession {
         member.heard(t.peer.heardNanos);
         member.confirmedNanos = t.peer.confirmedNanos;
         member.heartbeatTimeoutNanos = t.peer.heartbeatTimeoutNanos;
-        member.tracksOwner = true;
-        member.storesStamps = t.peer.storesStamps;
         member.required = true;
         member.await(Stage.EQUAL, 0);
         t.peer.session = Optional.empty();

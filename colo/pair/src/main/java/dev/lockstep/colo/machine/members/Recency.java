@@ -59,8 +59,8 @@ final class Recency {
                 .isPresent();
     }
 
-    /// Whether a sweep is too far behind that of a member with this record. It is the only sign of age in release
-    /// 0.2.0-beta3.
+    /// Whether a sweep is too far behind that of a member with this record. It is the only sign of age of a disk
+    /// that has no stamp yet.
     private static boolean hasMissedSweeps(long sweep, long otherSweep, Optional<DurableRecord> other) {
         return sweep != Sweep.NONE
                 && otherSweep > sweep + 1
@@ -106,8 +106,7 @@ final class Recency {
             long theirs = trusted.applyAsLong(other.view().orElseThrow().modifiedMillis());
             return (ours != 0 && theirs != 0 && !isClose(ours, theirs))
                     ? theirs > ours
-                    : !Election.hasAllWrites(node)
-                            && other.details().filter(Message.Details::upToDate).isPresent();
+                    : !Election.hasAllWrites(node) && other.details().upToDate();
         });
     }
 

@@ -21,17 +21,9 @@ final class Revert {
     private Revert() {}
 
     /// Returns the record that raises the format; empty if it is raised already.
-    ///
-    /// @throws IllegalArgumentException if a member could not read that record
     static Optional<Membership> allowingSnapshots(MemberTransition t) {
         if (t.membership().snapshots().isPresent()) {
             return Optional.empty();
-        }
-        for (MemberPeer member : t.node.members.values()) {
-            // Every release that has snapshots also has stamps, and no other does.
-            if (member.join.isPresent() && !member.storesStamps) {
-                throw new IllegalArgumentException(member.name + " runs a release without snapshots; upgrade it");
-            }
         }
         return Optional.of(t.membership().with(new Membership.Snapshots(0, Optional.empty())));
     }

@@ -66,8 +66,7 @@ final class Checkpoint {
         if (t.node.state != State.RUNNING) {
             return;
         }
-        // In sync mode only a secondary of a release without modes has buffers to empty.
-        if (t.node.mode != Mode.SYNC && t.settings.checkpoints().onFullBuffers() == OnFullBuffers.END) {
+        if (t.settings.checkpoints().onFullBuffers() == OnFullBuffers.END) {
             if (use.filling() && !warned) {
                 t.warn(
                         "the secondary's buffers hold %d of %d bytes, and replication stops when they are full; `lockstep colo checkpoint` empties them"

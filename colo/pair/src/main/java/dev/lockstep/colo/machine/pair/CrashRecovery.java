@@ -43,7 +43,7 @@ final class CrashRecovery {
         return mayLackWritesOf(t, peer)
                 && !givenUp
                 && !prefersToCopyBack(t, peer)
-                && peer.details().filter(Message.Details::wantsRole).isPresent();
+                && peer.details().wantsRole();
     }
 
     private static boolean prefersToCopyBack(PairTransition t, Message.Known peer) {
@@ -68,10 +68,7 @@ final class CrashRecovery {
         return mayLackWritesOf(t, peer)
                 && (t.node.tampered
                         ? hasFlushedWrites(t, peer)
-                        : t.node.lastSynced.isPresent()
-                                && peer.details()
-                                        .filter(Message.Details::upToDate)
-                                        .isPresent());
+                        : t.node.lastSynced.isPresent() && peer.details().upToDate());
     }
 
     /// Whether the secondary of the last session, which may have crashed too, was neither changed nor restored.
@@ -82,8 +79,7 @@ final class CrashRecovery {
     /// Whether joins have failed for so long that this node serves without the peer's writes. The peer rejects them
     /// until it has noticed the crash.
     private static boolean hasGivenUpJoining(PairTransition t, Message.Known peer) {
-        return t.node.resumeFailed
-                && t.silentNanos() > peer.details().orElseThrow().heartbeatTimeoutNanos() + Timing.REJOIN_NANOS;
+        return t.node.resumeFailed && t.silentNanos() > peer.details().heartbeatTimeoutNanos() + Timing.REJOIN_NANOS;
     }
 
     /// Whether this node has crashed as the primary, and has acknowledged nothing without the peer.

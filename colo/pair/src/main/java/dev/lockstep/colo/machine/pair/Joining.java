@@ -22,7 +22,6 @@ import dev.lockstep.colo.machine.StartDecision;
 import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.machine.StoredState;
 import dev.lockstep.colo.machine.SyncMode;
-import dev.lockstep.colo.machine.Timing;
 import dev.lockstep.colo.machine.core.FillRule;
 import dev.lockstep.colo.machine.core.PeerState;
 import dev.lockstep.colo.machine.core.Requester;
@@ -101,7 +100,7 @@ final class Joining {
         if (!hasConsent(t, plan) && awaitsProof(t, operation, known)) {
             return;
         }
-        learn(t, known);
+        learn(t, known.details());
         Identity identity = plan.purpose() == Purpose.TAKEOVER
                 ? t.record().identity()
                 : nextIdentity(t, decision, plan.sync(), known);
@@ -161,12 +160,10 @@ final class Joining {
             boolean force,
             Message.Known known,
             JoinDecision decision) {
-        Optional<ModeChoice> theirs = known.details().map(Message.Details::mode);
-        if (theirs.isPresent() && !t.settings.mode().isCompatibleWith(theirs.get())) {
+        ModeChoice theirs = known.details().mode();
+        if (!t.settings.mode().isCompatibleWith(theirs)) {
             return Optional.of("this node runs in %s mode and its peer in %s mode; give both the same --mode"
-                    .formatted(
-                            t.settings.mode().mode().label(),
-                            theirs.get().mode().label()));
+                    .formatted(t.settings.mode().mode().label(), theirs.mode().label()));
         }
         if (t.node.diskFailure.isPresent()) {
             return t.node.error();
@@ -204,18 +201,12 @@ final class Joining {
                         .isPresent();
     }
 
-    private static void learn(PairTransition t, Message.Known known) {
-        t.peer.tracksOwner = known.details().isPresent();
-        t.peer.storesStamps = Stamps.areStoredBy(known);
+    private static void learn(PairTransition t, Message.Details details) {
         Stamps.forget(t.peer);
-        t.peer.heartbeatTimeoutNanos =
-                known.details().map(Message.Details::heartbeatTimeoutNanos).orElse(Timing.HEARTBEAT_TIMEOUT_NANOS);
-        t.node.owner = Ownership.newer(t.node.owner, known.details().flatMap(Message.Details::owner));
+        t.peer.heartbeatTimeoutNanos = details.heartbeatTimeoutNanos();
+        t.node.owner = Ownership.newer(t.node.owner, details.owner());
         if (t.settings.mode().source() == ModeChoice.Source.PEER) {
-            t.node.mode = known.details()
-                    .map(Message.Details::mode)
-                    .orElse(t.settings.mode())
-                    .mode();
+            t.node.mode = details.mode().mode();
         }
     }
 

@@ -120,11 +120,7 @@ final class Leaving {
             case STORING -> left(t, operation);
             case STORING_ALONE, HANDING_OVER -> t.exit(operation.requester());
             case GROWING_PEER -> grow(t, operation);
-            case GROWING ->
-                rejoin(
-                        t,
-                        operation.requester(),
-                        ((Order.Resize) operation.order()).zeroed() ? SyncMode.UNSPECIFIED : SyncMode.FULL);
+            case GROWING -> rejoin(t, operation.requester());
         }
     }
 
@@ -166,9 +162,9 @@ final class Leaving {
     }
 
     /// Serves again after a resize, or after the attempt at one.
-    private static void rejoin(PairTransition t, Requester requester, SyncMode sync) {
+    private static void rejoin(PairTransition t, Requester requester) {
         if (t.node.state == State.WAITING) {
-            Joining.begin(t, PairOperation.Joining.Purpose.RESIZE, requester, sync);
+            Joining.begin(t, PairOperation.Joining.Purpose.RESIZE, requester, SyncMode.UNSPECIFIED);
         } else {
             t.act(new Action.OpenGuest());
             t.accept(requester);
@@ -185,7 +181,7 @@ final class Leaving {
             t.reject(
                     operation.requester(),
                     "the %s could not grow its disk: %s".formatted(local ? "primary" : "secondary", reason));
-            rejoin(t, Requester.SELF, SyncMode.UNSPECIFIED);
+            rejoin(t, Requester.SELF);
         } else if (!local) {
             PrimarySide.lost(t, reason);
         } else if (stopping) {

@@ -305,8 +305,9 @@ public final class PairState extends NodeState {
                 : Optional.of("this node is the secondary; connect to the primary");
     }
 
-    @Override
-    public FailoverTo automaticTarget() {
+    /// Returns where a failover goes that no operator ordered. It goes back to the checkpoint only for a second guest,
+    /// whose memory is there.
+    FailoverTo automaticTarget() {
         if (settings.supervised()) {
             return standby == Standby.READY ? FailoverTo.CHECKPOINT : FailoverTo.LATEST;
         }

@@ -230,6 +230,6 @@ public final class PairTransition extends Transition<PairState> {
 
     @Override
     protected boolean mayAdvanceStamp() {
-        return receivesStamps(peer) && peer.storesStamps;
+        return receivesStamps(peer);
     }
 }

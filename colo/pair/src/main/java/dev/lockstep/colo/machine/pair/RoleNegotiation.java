@@ -83,7 +83,7 @@ final class RoleNegotiation {
         if (outcome instanceof Event.Replied(long _, Message.Known known)
                 && t.node.content.looksBlank()
                 && t.peer.handover.isEmpty()
-                && known.details().filter(Message.Details::upToDate).isPresent()) {
+                && known.details().upToDate()) {
             known.record()
                     .filter(it -> it.standing() == Standing.FOLLOWING && !it.open())
                     .ifPresent(it -> PairDemotion.requestTakeOver(t, Requester.SELF, Message.TakeOver.from(it)));
@@ -129,7 +129,7 @@ final class RoleNegotiation {
 
     private static void decide(PairTransition t, Message.Known known) {
         DurableRecord ours = t.record();
-        t.node.owner = Ownership.newer(t.node.owner, known.details().flatMap(Message.Details::owner));
+        t.node.owner = Ownership.newer(t.node.owner, known.details().owner());
         if (CrashRecovery.wasRestored(t, known)
                 && !t.node.allowOverwrite
                 && t.node.diskIdentity != DiskIdentity.CHANGED) {
