@@ -110,10 +110,10 @@
               <executable>${lockstep.java}</executable>
               <commandlineArgs>-XX:TieredStopAtLevel=1 "${project.basedir}/src/build/java/dev/lockstep/build/StartCaches.java" "${project.basedir}"</commandlineArgs>
               <skip>${lockstep.training.skip}</skip>
-              <outputFile>${project.build.directory}/start/caches.log</outputFile>
               <successCodes>
                 <successCode>0</successCode>
-                <successCode>1</successCode>
+                <!-- This machine cannot make every cache. -->
+                <successCode>3</successCode>
               </successCodes>
             </configuration>
           </execution>

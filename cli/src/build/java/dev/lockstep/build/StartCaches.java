@@ -38,13 +38,20 @@ import javax.net.ssl.SSLContext;
 /// NBD, image tools with URLs, replication servers, the daemon, monitor clients, and backups.
 ///
 /// Maven, `train-caches` and `./package` run this source file: `java StartCaches.java CLI`, with the
-/// directory of the module `cli`. The caches are `CLI/target/start/*.aot`. The exit status is 1 if one
-/// is missing or incomplete; the program then only starts more slowly.
+/// directory of the module `cli`. The caches are `CLI/target/start/*.aot`.
+///
+/// The exit status is 1 if a command of the training has failed in both attempts, which means that the program is
+/// broken. It is [#INCOMPLETE] if this machine cannot make every cache; the program then only starts more slowly.
 ///
 /// The JVM does not detect a cache built from other jars of the same names. A build therefore deletes
 /// `target/start` before it replaces a jar. Unfinished caches are in a subdirectory with a unique name,
 /// so a training of the old jars cannot publish them afterwards.
 final class StartCaches {
+    private static final int INCOMPLETE = 3;
+
+    /// An exit status above this one is that of a signal: the one that stops a server, or that of the OOM killer.
+    private static final int SIGNALLED = 128;
+
     private static final int DISK_BYTES = 4 << 20;
 
     /// Generous, because a busy machine may need minutes.
@@ -136,10 +143,20 @@ final class StartCaches {
     private final List<String> profiling;
 
     private final Map<String, String> addresses = new HashMap<>();
-    private final Path directory;
+    private final Path scratch;
     private final Path unfinished;
 
-    private boolean complete = true;
+    /// The working directory of the current attempt, in [#scratch].
+    private Path directory;
+
+    /// Whether a command has failed or hung in the current attempt.
+    private boolean failed;
+
+    /// Whether a cache is missing after the current attempt.
+    private boolean incomplete;
+
+    /// Whether the JVM has written a cache. A JVM that cannot do so rejects every training run.
+    private boolean supported;
 
     private StartCaches(Path cli) throws IOException {
         Path build = cli.resolve("target");
@@ -159,17 +176,36 @@ final class StartCaches {
                         "-XX:+AOTRecordTraining",
                         "-XX:TieredStopAtLevel=4",
                         "-Dlockstep.profiled=true");
-        unfinished = Files.createTempDirectory(target, "training");
-        directory = Files.createTempDirectory("lockstep-rehearsal");
+        unfinished = Files.createTempDirectory(Files.createDirectories(target), "training");
+        scratch = Files.createTempDirectory("lockstep-rehearsal");
+        directory = scratch;
     }
 
     /// Builds the caches.
-    public static void main(String[] arguments) throws IOException, InterruptedException {
-        StartCaches caches = new StartCaches(Path.of(arguments[0]).toAbsolutePath());
-        Runtime.getRuntime().addShutdownHook(new Thread(caches::cleanUp));
-        Thread.ofPlatform().daemon().start(caches::exitWhenBuildIsDeleted);
-        caches.make();
-        System.exit(caches.complete ? 0 : 1);
+    public static void main(String[] arguments) throws InterruptedException {
+        try {
+            System.exit(new StartCaches(Path.of(arguments[0]).toAbsolutePath()).train());
+        } catch (IOException e) {
+            System.out.println("cannot train the start-up caches on this machine, so commands start more slowly: " + e);
+            System.exit(INCOMPLETE);
+        }
+    }
+
+    /// Returns the exit status.
+    private int train() throws IOException, InterruptedException {
+        Runtime.getRuntime().addShutdownHook(new Thread(this::cleanUp));
+        Thread.ofPlatform().daemon().start(this::exitWhenBuildIsDeleted);
+        make();
+        if (failed && supported) {
+            // On an overloaded machine, a node can miss its peer's heartbeats.
+            System.out.println("repeating the training of the start-up caches");
+            make();
+        }
+        if (failed && supported) {
+            System.out.println("the training of the start-up caches has failed twice. -Dlockstep.caches=false omits it");
+            return 1;
+        }
+        return incomplete ? INCOMPLETE : 0;
     }
 
     private void exitWhenBuildIsDeleted() {
@@ -183,7 +219,7 @@ final class StartCaches {
     private synchronized void cleanUp() {
         ProcessHandle.current().descendants().forEach(ProcessHandle::destroyForcibly);
         ProcessHandle.current().children().forEach(child -> child.onExit().join());
-        for (Path root : List.of(directory, unfinished)) {
+        for (Path root : List.of(scratch, unfinished)) {
             try (Stream<Path> left = Files.walk(root)) {
                 for (Path file : left.toList().reversed()) {
                     Files.delete(file);
@@ -195,6 +231,9 @@ final class StartCaches {
     }
 
     private void make() throws IOException, InterruptedException {
+        directory = Files.createTempDirectory(scratch, "");
+        failed = false;
+        incomplete = false;
         makeDisk("disk");
         makeDisk("a");
         makeDisk("b");
@@ -206,16 +245,16 @@ final class StartCaches {
         Process server = start("nbd", List.of("nbd -f raw -t -e 0 -k socket disk"));
         Process node = start("pair", profiling, List.of(HOSTS, NODE.formatted("a", "b") + " --metrics 0"));
         Process peer = launch("peer", List.of(), List.of(NODE.formatted("b", "a")));
-        if (listens(server, "socket")) {
+        if (listens("nbd", server, "socket")) {
             Process images = start("images", IMAGES);
             keep("tools", start("tools", TOOLS));
             keep("images", images);
         }
         stop(server);
         trainWeb();
-        if (listens(node, "a.export") && listens(peer, "b.export") && listens(daemon, "qmp")) {
+        if (listens("pair", node, "a.export") && listens("peer", peer, "b.export") && listens("daemon", daemon, "qmp")) {
             Process backups = start("backup", BACKUP);
-            await(launch("roles", List.of(), ROLE_CHANGES));
+            check("roles", launch("roles", List.of(), ROLE_CHANGES));
             keep("backup", backups);
             keep("monitor", start("monitor", MONITOR));
         }
@@ -225,10 +264,9 @@ final class StartCaches {
         keep("daemon", daemon);
         keep("nbd", server);
         keep("pair", node);
-        await(peer);
+        check("peer", peer);
         if (!Files.exists(directory.resolve("hosts.done"))) {
-            System.out.println("pair: the training of the cluster is incomplete, see pair.log");
-            complete = false;
+            fail("pair", "the training of the cluster has failed");
         }
         if (profiling.isEmpty()) {
             // The launcher then repeats the training, with the profiles.
@@ -267,7 +305,7 @@ final class StartCaches {
             keep("web", start("web", List.of(convert, "img convert --force -O qcow2 made web", "img info web")));
         } catch (GeneralSecurityException | IllegalArgumentException e) {
             System.out.println("web: no certificate was made: " + e);
-            complete = false;
+            incomplete = true;
         } finally {
             server.stop(0);
         }
@@ -315,7 +353,7 @@ final class StartCaches {
     }
 
     /// Polls for a server's socket.
-    private boolean listens(Process server, String socket) {
+    private boolean listens(String name, Process server, String socket) {
         long deadline = System.nanoTime() + TimeUnit.SECONDS.toNanos(LIMIT_SECONDS);
         while (System.nanoTime() < deadline && server.isAlive()) {
             if (Files.exists(directory.resolve(socket))) {
@@ -323,8 +361,7 @@ final class StartCaches {
             }
             LockSupport.parkNanos(POLL_NANOS);
         }
-        System.out.println("the server of '" + socket + "' does not listen");
-        complete = false;
+        fail(name, "the server does not listen");
         return false;
     }
 
@@ -372,17 +409,26 @@ final class StartCaches {
     /// Replaces a cache atomically. Running processes keep the old file.
     private void keep(String name, Process rehearsal) throws IOException, InterruptedException {
         Path made = unfinished.resolve(name);
-        if (!await(rehearsal)) {
-            Files.deleteIfExists(made);
-        } else if (rehearsal.exitValue() == 1) {
-            System.out.println(name + ": a command of the training has failed, see " + name + ".log");
-            complete = false;
-        }
-        if (Files.exists(made)) {
+        if (check(name, rehearsal) && Files.exists(made)) {
+            supported = true;
             Files.move(made, target.resolve(name + ".aot"), StandardCopyOption.ATOMIC_MOVE);
         } else {
-            System.out.println(name + ": no cache was made, see " + name + ".log");
-            complete = false;
+            System.out.println(name + ": no cache was made, see " + target.resolve(name + ".log"));
+            incomplete = true;
         }
+    }
+
+    /// Waits for a run, and records its failure. Returns whether it ended by itself.
+    private boolean check(String name, Process run) throws InterruptedException {
+        boolean ended = await(run);
+        if (!ended || (run.exitValue() != 0 && run.exitValue() < SIGNALLED)) {
+            fail(name, "a command of the training has failed");
+        }
+        return ended;
+    }
+
+    private void fail(String name, String problem) {
+        System.out.printf("%s: %s, see %s.log%n", name, problem, target.resolve(name));
+        failed = true;
     }
 }

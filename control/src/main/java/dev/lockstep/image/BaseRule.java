@@ -230,7 +230,7 @@ public final class BaseRule {
     private static String window(Options image, String key) {
         Option value = image.find(key);
         if (value != null) {
-            return JsonOptions.json(value).asString();
+            return JsonOptions.json(value).asString("");
         }
         return image.find("file") instanceof Options file ? window(file, key) : "";
     }

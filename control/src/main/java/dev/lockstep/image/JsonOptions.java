@@ -48,7 +48,7 @@ public final class JsonOptions {
 
     /// Serializes a tree so that [#parse] restores it.
     public static String text(Options tree) {
-        return json(tree).toString();
+        return Json.text(json(tree));
     }
 
     /// Converts an option to JSON.

@@ -142,11 +142,11 @@ record OverlayList(String base, @Nullable Path beside, List<String> keys) {
                 .path("overlays")
                 .valueStream()
                 .map(it -> new Entry(
-                        it.path("place").asString(),
-                        it.path("identity").asString(),
-                        it.path("token").asString(),
-                        it.path("base").asString(),
-                        Protects.of(it.path("protects").asString())))
+                        it.path("place").asString(""),
+                        it.path("identity").asString(""),
+                        it.path("token").asString(""),
+                        it.path("base").asString(""),
+                        Protects.of(it.path("protects").asString(""))))
                 .filter(it -> !(it.place() + it.base()).contains("\0"))
                 .toList();
     }
@@ -156,7 +156,7 @@ record OverlayList(String base, @Nullable Path beside, List<String> keys) {
         try (var in = Files.newInputStream(file)) {
             String text = new String(in.readNBytes(BYTES_MAX), StandardCharsets.UTF_8);
             JsonNode json = text.isEmpty() ? Json.object().put("version", VERSION) : Json.parse(text);
-            if (json.path("version").asInt() != VERSION) {
+            if (json.path("version").asInt(0) != VERSION) {
                 throw new IOException("%s is not a list of overlays of this release".formatted(file));
             }
             return json;
@@ -261,7 +261,7 @@ record OverlayList(String base, @Nullable Path beside, List<String> keys) {
                         parse(list.toPath()).path("overlays").valueStream().toList();
                 if (!entries.isEmpty()
                         && entries.stream()
-                                .allMatch(it -> isGone(it.path("place").asString()))) {
+                                .allMatch(it -> isGone(it.path("place").asString("")))) {
                     Files.deleteIfExists(list.toPath());
                 }
             } catch (IOException _) {

@@ -105,7 +105,7 @@ public final class QuorumName {
     }
 
     private static String text(@Nullable Option value) {
-        return value == null ? "" : JsonOptions.json(value).asString();
+        return value == null ? "" : JsonOptions.json(value).asString("");
     }
 
     /// Returns whether two paths or URIs are spellings of one child. Does no I/O, since its file system may hang.

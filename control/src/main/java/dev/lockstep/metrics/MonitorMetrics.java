@@ -166,7 +166,8 @@ record MonitorMetrics(ServerState server) {
         JsonNode bins = histogram.path("bins");
         ClassicHistogramBuckets.Builder buckets = ClassicHistogramBuckets.builder();
         for (int index = 0; index < bins.size(); index++) {
-            double end = index < boundaries.size() ? boundaries.get(index).asLong() / NANOS : Double.POSITIVE_INFINITY;
+            double end =
+                    index < boundaries.size() ? boundaries.get(index).asDouble() / NANOS : Double.POSITIVE_INFINITY;
             buckets = buckets.bucket(end, bins.get(index).asLong());
         }
         return buckets.build();

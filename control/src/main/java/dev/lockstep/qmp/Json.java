@@ -12,6 +12,7 @@ import tools.jackson.core.json.JsonWriteFeature;
 import tools.jackson.core.util.JsonRecyclerPools;
 import tools.jackson.databind.DeserializationFeature;
 import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.ObjectWriter;
 import tools.jackson.databind.json.JsonMapper;
 import tools.jackson.databind.node.ArrayNode;
 import tools.jackson.databind.node.JsonNodeFactory;
@@ -19,13 +20,18 @@ import tools.jackson.databind.node.ObjectNode;
 
 /// QMP's dialect of JSON: input may use single quotes, keys are unique, and output is ASCII that
 /// ends with CRLF.
+///
+/// Peers and stored files depend on Jackson 2's defaults: the order of members, and enums by name.
+///
+/// Accessors such as [JsonNode#asLong()] throw the unchecked [JacksonException] for a value of another type. A reader
+/// of files or of foreign input catches it beside [IOException], or passes a default.
 public final class Json {
     /// The deepest nesting that is parsed. Replies nest one level for each image of a backing chain.
     static final int NESTING_MAX = 1024 + 64;
 
     /// Initialized lazily: a mapper takes 30 ms to create, and building a tree does not need one.
     private static final class Mapper {
-        static final JsonMapper MAPPER = JsonMapper.builder(JsonFactory.builder()
+        static final JsonMapper MAPPER = JsonMapper.builder(JsonFactory.builderWithJackson2Defaults()
                         // By default, each virtual thread would allocate and keep its own buffers.
                         // This pool takes no lock, and has a set for each thread that parses at the same time.
                         .recyclerPool(JsonRecyclerPools.newConcurrentDequePool())
@@ -39,8 +45,12 @@ public final class Json {
                         .enable(JsonReadFeature.ALLOW_SINGLE_QUOTES)
                         .enable(JsonWriteFeature.ESCAPE_NON_ASCII)
                         .build())
+                .configureForJackson2()
                 .enable(DeserializationFeature.FAIL_ON_TRAILING_TOKENS)
                 .build();
+
+        /// Unlike [JsonNode#toString], it has no limit on nesting.
+        static final ObjectWriter UNESCAPED = MAPPER.writer().without(JsonWriteFeature.ESCAPE_NON_ASCII);
 
         private Mapper() {}
     }
@@ -91,7 +101,7 @@ public final class Json {
 
     /// Serializes a document as one line.
     public static String text(JsonNode document) {
-        return document.toString();
+        return Mapper.UNESCAPED.writeValueAsString(document);
     }
 
     /// Serializes a message for sending.

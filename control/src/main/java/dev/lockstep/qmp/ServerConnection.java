@@ -285,7 +285,7 @@ final class ServerConnection implements Caller {
         QmpServer.Volumes volumes = host.volumes();
         JsonNode name = volumes == null ? null : arguments.remove(QmpServer.VOLUME);
         if (volumes != null && name != null) {
-            QmpServer selected = volumes.monitorOf(name.asString());
+            QmpServer selected = volumes.monitorOf(name.asString(""));
             selected.adopt(this);
             server = selected;
             host.forget(this);

@@ -45,7 +45,7 @@ public final class ClusterRehearsal {
     /// The writes to each volume after which C2 has compiled their code. Only then does the cache get its profiles.
     private static final int PROFILED_WRITES = 3000;
 
-    private static final Duration TIMEOUT = Duration.ofMinutes(1);
+    private static final Duration TIMEOUT = Duration.ofMinutes(2);
     private static final Duration POLL_INTERVAL = Duration.ofMillis(200);
 
     private final List<HostConfig> configs = new ArrayList<>();

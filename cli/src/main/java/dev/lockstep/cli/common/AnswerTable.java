@@ -19,7 +19,7 @@ public final class AnswerTable {
 
     public static String of(JsonNode answer) {
         if (!answer.isArray()) {
-            return answer.isObject() ? lines(flat(answer)) : answer.asString();
+            return answer.isObject() ? lines(flat(answer)) : answer.asString("null");
         }
         List<Map<String, String>> rows = new ArrayList<>();
         answer.forEach(row -> rows.add(flat(row)));
@@ -42,7 +42,7 @@ public final class AnswerTable {
 
     private static void flatten(String path, JsonNode node, Map<String, String> values) {
         if (node.isValueNode()) {
-            values.put(path, node.asString());
+            values.put(path, node.asString("null"));
             return;
         }
         String prefix = path.isEmpty() ? "" : path + ".";

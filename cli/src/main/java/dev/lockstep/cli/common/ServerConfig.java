@@ -175,7 +175,7 @@ public final class ServerConfig {
     }
 
     private static String text(Options options, String key) {
-        return JsonOptions.json(options).path(key).asString();
+        return JsonOptions.json(options).path(key).asString("");
     }
 
     @Override

@@ -102,7 +102,7 @@ final class EventStream implements QmpClient.Listener {
             line.append(' ')
                     .append(member.getKey())
                     .append('=')
-                    .append(PLAIN.matcher(value.asString()).matches() ? value.asString() : Json.text(value));
+                    .append(PLAIN.matcher(value.asString("")).matches() ? value.asString() : Json.text(value));
         });
         return line.toString();
     }

@@ -44,12 +44,12 @@ final class JobWatch implements QmpClient.Listener {
     ///
     /// @throws IOException if the command or that job fails
     JsonNode execute(QmpClient client, String command, ObjectNode arguments) throws IOException, InterruptedException {
-        String id = arguments.path(arguments.has("id") ? "id" : "device").asString();
+        String id = arguments.path(arguments.has("id") ? "id" : "device").asString("");
         boolean finalizes = command.equals("job-finalize") || command.equals("block-job-finalize");
         boolean completes = switch (command) {
             case "job-complete", "block-job-complete" -> true;
             case "block-job-cancel" ->
-                !arguments.path("force").asBoolean()
+                !arguments.path("force").asBoolean(false)
                         && details(client, id).path("ready").asBoolean();
             default -> finalizes;
         };

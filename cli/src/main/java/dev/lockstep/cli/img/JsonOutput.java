@@ -1,14 +1,8 @@
 package dev.lockstep.cli.img;
 
-import java.io.StringWriter;
+import dev.lockstep.cli.common.PrettyJson;
 import java.util.Map;
 import tools.jackson.core.JsonGenerator;
-import tools.jackson.core.ObjectWriteContext;
-import tools.jackson.core.PrettyPrinter;
-import tools.jackson.core.json.JsonFactory;
-import tools.jackson.core.util.DefaultIndenter;
-import tools.jackson.core.util.DefaultPrettyPrinter;
-import tools.jackson.core.util.Separators;
 import tools.jackson.databind.JsonNode;
 import tools.jackson.databind.node.ArrayNode;
 import tools.jackson.databind.node.BooleanNode;
@@ -17,30 +11,10 @@ import tools.jackson.databind.node.ObjectNode;
 
 /// Prints JSON as qemu-img does: indented by four spaces, one item per line.
 final class JsonOutput {
-    /// A mapper is not needed, and would take 30 ms to create.
-    private static final JsonFactory FACTORY = new JsonFactory();
-
-    private static final DefaultIndenter INDENTER = new DefaultIndenter("    ", "\n");
-
     private JsonOutput() {}
 
     static String of(JsonNode tree) {
-        Separators separators = Separators.createDefaultInstance().withObjectNameValueSpacing(Separators.Spacing.AFTER);
-        DefaultPrettyPrinter printer = new DefaultPrettyPrinter(separators)
-                .withObjectIndenter(INDENTER)
-                .withArrayIndenter(INDENTER);
-        StringWriter text = new StringWriter();
-        try (JsonGenerator generator = FACTORY.createGenerator(
-                new ObjectWriteContext.Base() {
-                    @Override
-                    public PrettyPrinter getPrettyPrinter() {
-                        return printer;
-                    }
-                },
-                text)) {
-            write(tree, generator);
-        }
-        return text + "\n";
+        return PrettyJson.of("    ", generator -> write(tree, generator));
     }
 
     private static void write(JsonNode tree, JsonGenerator generator) {

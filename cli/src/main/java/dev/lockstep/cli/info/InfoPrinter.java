@@ -1,20 +1,16 @@
 package dev.lockstep.cli.info;
 
+import dev.lockstep.cli.common.PrettyJson;
 import dev.lockstep.nbd.HeaderStyle;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteExport;
 import dev.lockstep.nbd.client.RemoteServer;
-import java.io.IOException;
-import java.io.StringWriter;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
+import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 import tools.jackson.core.JsonGenerator;
-import tools.jackson.core.util.DefaultIndenter;
-import tools.jackson.core.util.DefaultPrettyPrinter;
-import tools.jackson.core.util.Separators;
-import tools.jackson.databind.json.JsonMapper;
 
 /// Prints the result of `lockstep info` in nbdinfo's format. Scripts depend on the lines, their order and the keys.
 ///
@@ -22,7 +18,7 @@ import tools.jackson.databind.json.JsonMapper;
 /// @param places whether to print URIs, which are useless for a server that exits with this command
 record InfoPrinter(boolean json, boolean places) {
     /// Prints all information about a server and the given exports.
-    String exports(RemoteServer server, List<ExportFacts> exports) throws IOException {
+    String exports(RemoteServer server, List<ExportFacts> exports) {
         return json ? exportsJson(server, exports) : exportsText(server, exports);
     }
 
@@ -60,7 +56,7 @@ record InfoPrinter(boolean json, boolean places) {
         }
     }
 
-    private String exportsJson(RemoteServer server, List<ExportFacts> exports) throws IOException {
+    private String exportsJson(RemoteServer server, List<ExportFacts> exports) {
         HeaderStyle headers = server.headers();
         return generated(generator -> {
             generator.writeStartObject();
@@ -77,7 +73,7 @@ record InfoPrinter(boolean json, boolean places) {
         });
     }
 
-    private void export(JsonGenerator generator, ExportFacts facts) throws IOException {
+    private void export(JsonGenerator generator, ExportFacts facts) {
         generator.writeStartObject();
         generator.writeStringProperty("export-name", facts.name());
         if (!facts.description().isEmpty()) {
@@ -97,7 +93,11 @@ record InfoPrinter(boolean json, boolean places) {
             generator.writeEndArray();
         }
         for (Map.Entry<String, Object> property : facts.properties().entrySet()) {
-            generator.writePOJOProperty(property.getKey(), property.getValue());
+            if (property.getValue() instanceof Long bytes) {
+                generator.writeNumberProperty(property.getKey(), bytes);
+            } else {
+                generator.writeBooleanProperty(property.getKey(), (Boolean) property.getValue());
+            }
         }
         RemoteExport export = facts.export();
         if (export != null) {
@@ -108,7 +108,7 @@ record InfoPrinter(boolean json, boolean places) {
     }
 
     /// A URI alone.
-    String uri(NbdUri uri) throws IOException {
+    String uri(NbdUri uri) {
         return json ? generated(generator -> generator.writeString(uri.format())) : uri.format() + "\n";
     }
 
@@ -128,19 +128,8 @@ record InfoPrinter(boolean json, boolean places) {
         return unit == 0 ? Long.toString(value) : value + "KMGTPE".substring(unit - 1, unit);
     }
 
-    private interface Writing {
-        void write(JsonGenerator generator) throws IOException;
-    }
-
-    private static String generated(Writing content) throws IOException {
-        // The layout is nbdinfo's, because scripts search it line by line.
-        Separators separators = Separators.createDefaultInstance().withObjectNameValueSpacing(Separators.Spacing.AFTER);
-        DefaultPrettyPrinter layout =
-                new DefaultPrettyPrinter(separators).withArrayIndenter(DefaultIndenter.SYSTEM_LINEFEED_INSTANCE);
-        StringWriter text = new StringWriter();
-        try (JsonGenerator generator = JsonMapper.shared().writer().with(layout).createGenerator(text)) {
-            content.write(generator);
-        }
-        return text + "\n";
+    /// The layout is nbdinfo's, because scripts search it line by line.
+    private static String generated(Consumer<JsonGenerator> content) {
+        return PrettyJson.of("  ", content);
     }
 }

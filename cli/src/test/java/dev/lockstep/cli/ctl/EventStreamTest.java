@@ -45,7 +45,9 @@ class EventStreamTest {
         server.event("BEFORE", Json.object().put("id", "vm1").put("cause", "two\nlines"));
         EventStream events = stream(false);
         try (QmpClient client = connect(events)) {
-            server.event("BETWEEN", Json.object().put("bytes", 5));
+            server.event(
+                    "BETWEEN",
+                    Json.object().put("bytes", 5).set("range", Json.array().add(1)));
             Thread ending = Thread.ofVirtual().start(() -> {
                 await().until(() -> lines().size() == 2);
                 server.event("SHUTDOWN", Json.object());
@@ -55,7 +57,7 @@ class EventStreamTest {
             ending.join();
         }
         assertEquals(
-                List.of("BEFORE id=vm1 cause=\"two\\nlines\"", "BETWEEN bytes=5", "SHUTDOWN"),
+                List.of("BEFORE id=vm1 cause=\"two\\nlines\"", "BETWEEN bytes=5 range=[1]", "SHUTDOWN"),
                 lines().stream().map(line -> line.split(" ", 2)[1]).toList());
         assertEquals(
                 TIME, OffsetDateTime.parse(lines().getFirst().split(" ", 2)[0]).toInstant());

@@ -376,7 +376,7 @@ public final class BlockdevCreate {
         boolean described = reference.isObject();
         Node node = described
                 ? nodes.open(JsonOptions.of(reference))
-                : names.node(null, names.nodeNameOf(reference.asString()));
+                : names.node(null, names.nodeNameOf(reference.asString("")));
         return connect(node, described);
     }
 

@@ -10,6 +10,7 @@ import java.io.IOException;
 import java.io.UncheckedIOException;
 import java.util.Objects;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.core.JacksonException;
 import tools.jackson.databind.JsonNode;
 import tools.jackson.databind.node.ObjectNode;
 
@@ -89,7 +90,7 @@ public record Command<A extends Record>(String name, String summary, Class<A> ar
             return handler.run(given, caller);
         } catch (UncheckedIOException e) {
             throw Objects.requireNonNull(e.getCause());
-        } catch (IllegalArgumentException e) {
+        } catch (IllegalArgumentException | JacksonException e) {
             throw new QmpException(String.valueOf(e.getMessage()));
         }
     }

@@ -10,6 +10,7 @@ import java.nio.charset.StandardCharsets;
 import java.util.List;
 import java.util.stream.IntStream;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.core.JacksonException;
 import tools.jackson.databind.JsonNode;
 import tools.jackson.databind.node.ObjectNode;
 
@@ -98,21 +99,26 @@ public record SwitchRecord(ImagePlace image, Start start, boolean overwritten, C
     }
 
     static SwitchRecord of(JsonNode json) throws IOException {
-        if (json.path("version").asInt() > VERSION) {
+        if (json.path("version").asInt(0) > VERSION) {
             throw new IOException("a later release of Lockstep has written it");
         } else if (!(json instanceof ObjectNode all)
                 || json.path("crc32c").asLong(-1) != checksum(all.without("crc32c"))
                 || !json.path("options").isObject()) {
             throw new IOException("it is damaged");
         }
-        JsonNode image = json.path("image");
-        JsonNode now = json.path("current");
-        Options options = JsonOptions.of(json.path("options"));
-        boolean readOnly = json.path("read-only").asBoolean();
-        Current current = new Current(json.path("serial").asLong(), place(now), options, layers(now), readOnly);
-        Start start = new Start(json.path("server").asString(), layers(image));
-        long modified = json.path("modified").asLong();
-        return new SwitchRecord(place(image), start, json.path("overwritten").asBoolean(), current, modified);
+        try {
+            JsonNode image = json.path("image");
+            JsonNode now = json.path("current");
+            Options options = JsonOptions.of(json.path("options"));
+            boolean readOnly = json.path("read-only").asBoolean();
+            Current current = new Current(json.path("serial").asLong(), place(now), options, layers(now), readOnly);
+            Start start = new Start(json.path("server").asString(), layers(image));
+            long modified = json.path("modified").asLong();
+            return new SwitchRecord(
+                    place(image), start, json.path("overwritten").asBoolean(), current, modified);
+        } catch (JacksonException e) {
+            throw new IOException("it is damaged", e);
+        }
     }
 
     private static ImagePlace place(JsonNode json) {

@@ -179,7 +179,7 @@ public record SwitchStore(List<Path> directories) {
 
     /// Whether a mark with this content is a copy of the file that a server has written.
     static boolean isCopy(Path mark, JsonNode json) throws IOException {
-        return !ImageIdentity.of(mark).equals(json.path("file").asString());
+        return !ImageIdentity.of(mark).equals(json.path("file").asString(""));
     }
 
     /// Whether an image has been copied together with its mark.
@@ -212,7 +212,7 @@ public record SwitchStore(List<Path> directories) {
     private Path serverDirectory(Path file) {
         try {
             String named =
-                    Files.isRegularFile(file) ? parse(file).path("directory").asString() : "";
+                    Files.isRegularFile(file) ? parse(file).path("directory").asString("") : "";
             return named.isEmpty() ? directory() : Path.of(named);
         } catch (IOException | IllegalArgumentException _) {
             return directory();

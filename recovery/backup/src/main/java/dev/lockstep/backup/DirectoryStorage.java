@@ -10,7 +10,6 @@ import dev.lockstep.block.file.FileOptions;
 import dev.lockstep.block.file.PageCache;
 import dev.lockstep.block.graph.Gate;
 import java.io.IOException;
-import java.io.InputStream;
 import java.nio.ByteBuffer;
 import java.nio.file.AccessDeniedException;
 import java.nio.file.Files;
@@ -87,14 +86,12 @@ final class DirectoryStorage implements Storage {
         }
         // A tombstone is deleted only after the manifest has been replaced, so tombstones are listed first.
         List<String> tombstones = tombstones();
-        try (InputStream json = Files.newInputStream(file)) {
-            Manifest stored = Manifest.read(json, file.toString());
-            // An earlier release may have pinned a backup that has a tombstone.
-            List<Manifest.Backup> listed = stored.only(
-                            it -> it.pinned() || !tombstones.contains(tombstone(stored, it.id())))
-                    .backups();
-            return listed.equals(stored.backups()) ? stored : stored.with(listed, Map.of());
-        }
+        Manifest stored = Manifest.read(Files.readAllBytes(file), file.toString());
+        // An earlier release may have pinned a backup that has a tombstone.
+        List<Manifest.Backup> listed = stored.only(
+                        it -> it.pinned() || !tombstones.contains(tombstone(stored, it.id())))
+                .backups();
+        return listed.equals(stored.backups()) ? stored : stored.with(listed, Map.of());
     }
 
     /// Returns the name of the tombstone for a backup ID.

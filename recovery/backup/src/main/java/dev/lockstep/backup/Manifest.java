@@ -3,7 +3,6 @@ package dev.lockstep.backup;
 import com.fasterxml.jackson.annotation.JsonIgnore;
 import com.fasterxml.jackson.annotation.JsonInclude;
 import java.io.IOException;
-import java.io.InputStream;
 import java.net.URLEncoder;
 import java.nio.charset.StandardCharsets;
 import java.security.SecureRandom;
@@ -232,10 +231,10 @@ public record Manifest(
         return HexFormat.of().formatHex(bytes);
     }
 
-    static Manifest read(InputStream bytes, String file) throws IOException {
+    static Manifest read(byte[] bytes, String file) throws IOException {
         try {
             JsonNode json = JSON.readTree(bytes);
-            int version = json.path("version").asInt();
+            int version = json.path("version").asInt(0);
             if (version > VERSION) {
                 throw new IOException(
                         "cannot read %s: it has version %d, so upgrade Lockstep".formatted(file, version));

@@ -5,7 +5,6 @@ import dev.lockstep.backup.s3.ObjectReader;
 import dev.lockstep.backup.s3.Payload;
 import dev.lockstep.backup.s3.S3Exception;
 import dev.lockstep.block.BlockDevice;
-import java.io.ByteArrayInputStream;
 import java.io.Closeable;
 import java.io.IOException;
 import java.io.InterruptedIOException;
@@ -95,7 +94,7 @@ final class S3Storage implements Storage {
     }
 
     private Manifest parse(Bucket.Contents stored) throws IOException {
-        return Manifest.read(new ByteArrayInputStream(stored.bytes()), bucket.describe(prefix + Manifest.FILE));
+        return Manifest.read(stored.bytes(), bucket.describe(prefix + Manifest.FILE));
     }
 
     @Override

@@ -330,7 +330,7 @@ public final class Catalog {
         try {
             JsonNode rotation = Json.parse(get(KEY_ROTATION).orElse("{}"));
             return Stream.of("key", "previous")
-                    .map(it -> ClusterSettings.idOf(rotation.path(it).asString()))
+                    .map(it -> ClusterSettings.idOf(rotation.path(it).asString("")))
                     .toList();
         } catch (IOException _) {
             return List.of();

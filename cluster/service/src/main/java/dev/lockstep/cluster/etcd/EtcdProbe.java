@@ -20,6 +20,7 @@ import java.util.regex.Pattern;
 import java.util.stream.Stream;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
+import tools.jackson.core.JacksonException;
 import tools.jackson.databind.JsonNode;
 
 /// Asks etcd's members for their state. Thread-safe.
@@ -116,7 +117,7 @@ public final class EtcdProbe {
     private Optional<Reply> askOrNothing(Address address) throws InterruptedException {
         try {
             return Optional.of(ask(address));
-        } catch (IOException | IllegalArgumentException e) {
+        } catch (IOException | IllegalArgumentException | JacksonException e) {
             // A member that was restarted may have another quota.
             quotas.remove(address);
             LOG.debug("etcd at {} did not return its status: {}", address, e.getMessage());
@@ -215,7 +216,7 @@ public final class EtcdProbe {
         for (Reply source : sources) {
             try {
                 return members(source, asked, replies);
-            } catch (IOException | IllegalArgumentException e) {
+            } catch (IOException | IllegalArgumentException | JacksonException e) {
                 LOG.debug("etcd at {} did not list its members: {}", source.address(), e.getMessage());
             }
         }

@@ -111,11 +111,11 @@ public final class CommandEvents {
             return Stream.of(name + (value.booleanValue() ? "=on" : "=off"));
         }
         if (value.isBoolean() || value.isNull()) {
-            return value.booleanValue() ? Stream.of(name) : Stream.empty();
+            return value.asBoolean() ? Stream.of(name) : Stream.empty();
         }
         String text = value.isArray()
-                ? value.valueStream().map(JsonNode::asString).collect(Collectors.joining(","))
-                : value.asString();
+                ? value.valueStream().map(it -> it.asString("")).collect(Collectors.joining(","))
+                : value.asString("");
         return Stream.of(name + "=" + text);
     }
 }

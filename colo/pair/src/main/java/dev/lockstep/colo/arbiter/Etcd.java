@@ -19,6 +19,7 @@ import java.util.StringJoiner;
 import java.util.TreeMap;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.atomic.AtomicBoolean;
+import tools.jackson.core.JacksonException;
 import tools.jackson.databind.JsonNode;
 import tools.jackson.databind.node.ObjectNode;
 
@@ -186,6 +187,8 @@ public final class Etcd implements EtcdClient {
                 }
                 results.accept(result);
             }
+        } catch (JacksonException e) {
+            throw new IOException("etcd sent an invalid event: " + e.getOriginalMessage(), e);
         }
     }
 
@@ -260,7 +263,7 @@ public final class Etcd implements EtcdClient {
                     session.prefer(member);
                 }
                 return result;
-            } catch (IOException | IllegalArgumentException e) {
+            } catch (IOException | IllegalArgumentException | JacksonException e) {
                 reasons.add("etcd at %s: %s".formatted(member, reason(e)));
             }
         }
@@ -283,7 +286,7 @@ public final class Etcd implements EtcdClient {
     public static String decode(JsonNode base64) throws IOException {
         try {
             return new String(Base64.getDecoder().decode(base64.asString()), StandardCharsets.UTF_8);
-        } catch (IllegalArgumentException e) {
+        } catch (IllegalArgumentException | JacksonException e) {
             throw new IOException("etcd returned a key or a value that is not Base64", e);
         }
     }

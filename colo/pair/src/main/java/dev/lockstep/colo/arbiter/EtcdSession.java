@@ -265,7 +265,7 @@ final class EtcdSession implements AutoCloseable {
         }
         String text = response.body().strip();
         String message = text.startsWith("{")
-                ? Json.parse(text).path("message").asString()
+                ? Json.parse(text).path("message").asString("")
                 : text.lines().findFirst().orElse("");
         throw new IOException(
                 message.isEmpty()

@@ -9,6 +9,7 @@ import java.io.IOException;
 import java.util.Locale;
 import java.util.Optional;
 import java.util.stream.Stream;
+import tools.jackson.core.JacksonException;
 import tools.jackson.databind.JsonNode;
 import tools.jackson.databind.node.ObjectNode;
 
@@ -54,7 +55,7 @@ record PairKeys(
     private static Membership parseMembership(Nonce pair, JsonNode value) throws IOException {
         try {
             return Membership.parse(Etcd.decode(value));
-        } catch (IllegalArgumentException e) {
+        } catch (IllegalArgumentException | JacksonException e) {
             throw new IOException(
                     "etcd key lockstep/%s/%s is invalid (%s); delete it while all members run"
                             .formatted(pair, MEMBERS, e.getMessage()),

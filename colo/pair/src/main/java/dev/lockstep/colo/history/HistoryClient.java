@@ -27,7 +27,7 @@ final class HistoryClient implements SegmentSource, AutoCloseable {
     /// A command may read a whole segment from a busy disk.
     private static final Duration COMMAND_TIMEOUT = Duration.ofSeconds(60);
 
-    private static final JsonMapper REPLIES = JsonMapper.builder()
+    private static final JsonMapper REPLIES = JsonMapper.builderWithJackson2Defaults()
             .disable(DeserializationFeature.FAIL_ON_UNKNOWN_PROPERTIES)
             .enable(DeserializationFeature.FAIL_ON_NULL_CREATOR_PROPERTIES)
             .build();

@@ -22,6 +22,7 @@ import dev.lockstep.colo.machine.ReplicaState;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.primary.PrimaryExecutor;
+import dev.lockstep.colo.protocol.LinkJson;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpClient;
@@ -180,9 +181,8 @@ final class BlockExchange implements BlockSource {
             long offset = block.getKey();
             if (!found.containsKey(offset)) {
                 Find request = new Find(offset, Integer.toUnsignedLong(block.getValue()), sharingSnapshot(offset));
-                byte[] data =
-                        client.execute(FIND, Json.of(request)).path("data").binaryValue();
-                if (data != null && data.length > 0 && data.length <= BLOCK_BYTES) {
+                byte[] data = LinkJson.binary(client.execute(FIND, Json.of(request)), "data");
+                if (data.length > 0 && data.length <= BLOCK_BYTES) {
                     found.put(offset, ByteBuffer.wrap(data));
                 }
             }

@@ -12,6 +12,7 @@ import java.util.List;
 import java.util.Locale;
 import java.util.Optional;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.core.JacksonException;
 import tools.jackson.databind.JsonNode;
 import tools.jackson.databind.node.ArrayNode;
 import tools.jackson.databind.node.ObjectNode;
@@ -34,7 +35,7 @@ public final class LinkJson {
     public static Identity identity(JsonNode json) throws QmpException {
         List<Nonce> ancestors = new ArrayList<>();
         for (JsonNode ancestor : member(json, "ancestors")) {
-            ancestors.add(nonce(ancestor.asString()));
+            ancestors.add(nonce(ancestor.asString("")));
         }
         long epoch = integer(json, "epoch");
         if (epoch < 0 || ancestors.size() > Identity.ANCESTORS_MAX) {
@@ -78,7 +79,7 @@ public final class LinkJson {
     }
 
     static <E extends Enum<E>> E constant(Class<E> type, JsonNode json, String name) throws QmpException {
-        String text = member(json, name).asString();
+        String text = member(json, name).asString("");
         for (E constant : type.getEnumConstants()) {
             if (label(constant).equals(text)) {
                 return constant;
@@ -88,7 +89,7 @@ public final class LinkJson {
     }
 
     public static Nonce nonce(JsonNode json, String name) throws QmpException {
-        return nonce(member(json, name).asString());
+        return nonce(member(json, name).asString(""));
     }
 
     private static Nonce nonce(String text) throws QmpException {
@@ -113,6 +114,14 @@ public final class LinkJson {
             throw new QmpException("'%s' must be an integer".formatted(name));
         }
         return value.longValue();
+    }
+
+    public static byte[] binary(JsonNode json, String name) throws QmpException {
+        try {
+            return member(json, name).binaryValue();
+        } catch (JacksonException _) {
+            throw new QmpException("'%s' must be a Base64 string".formatted(name));
+        }
     }
 
     public static JsonNode member(JsonNode json, String name) throws QmpException {

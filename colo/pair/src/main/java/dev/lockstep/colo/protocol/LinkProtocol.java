@@ -469,7 +469,7 @@ public final class LinkProtocol {
         return new Piece(
                 integer(value, "offset"),
                 Math.toIntExact(integer(value, "length")),
-                member(value, "checksums").binaryValue());
+                LinkJson.binary(value, "checksums"));
     }
 
     /// Reads the names of the peer's unproven disks from the return value of `colo-query-identity`.
@@ -515,12 +515,12 @@ public final class LinkProtocol {
 
     /// Whether the reply to a heartbeat announces requests for blocks.
     public static boolean wantsBlocks(JsonNode reply) {
-        return reply.path("wants-blocks").asBoolean();
+        return reply.path("wants-blocks").asBoolean(false);
     }
 
     /// Whether the reply to a heartbeat announces the secondary's stop.
     public static boolean isStopping(JsonNode reply) {
-        return reply.path("stopping").asBoolean();
+        return reply.path("stopping").asBoolean(false);
     }
 
     /// Whether the reply to a heartbeat confirms the session.
@@ -605,10 +605,7 @@ public final class LinkProtocol {
         if (!known.has("whole-in")) {
             return Optional.empty();
         }
-        byte[] regions = member(known, "regions").binaryValue();
-        if (regions == null) {
-            throw new QmpException("'regions' must be a Base64 string");
-        }
+        byte[] regions = LinkJson.binary(known, "regions");
         return Optional.of(new Diverged(nonce(known, "whole-in"), BitSet.valueOf(regions)));
     }
 

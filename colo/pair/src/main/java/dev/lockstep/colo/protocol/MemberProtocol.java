@@ -17,6 +17,7 @@ import java.util.List;
 import java.util.Optional;
 import java.util.Set;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.core.JacksonException;
 import tools.jackson.databind.JsonNode;
 import tools.jackson.databind.node.ObjectNode;
 
@@ -159,7 +160,7 @@ final class MemberProtocol {
                     bool(json, "working"),
                     integer(json, "sweep"),
                     Math.max(0, json.path("modified-ms").asLong())));
-        } catch (IllegalArgumentException e) {
+        } catch (IllegalArgumentException | JacksonException e) {
             throw new QmpException("invalid membership record: " + e.getMessage());
         }
     }
@@ -170,7 +171,7 @@ final class MemberProtocol {
                     member(json, "name").asString(),
                     member(json, "listen").asString(),
                     member(json, "monitor").asString()));
-        } catch (IllegalArgumentException e) {
+        } catch (IllegalArgumentException | JacksonException e) {
             throw new QmpException(String.valueOf(e.getMessage()));
         }
     }

@@ -13,6 +13,7 @@ import java.util.List;
 import java.util.Locale;
 import java.util.Optional;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.core.JacksonException;
 import tools.jackson.databind.JsonNode;
 import tools.jackson.databind.node.ArrayNode;
 import tools.jackson.databind.node.ObjectNode;
@@ -118,7 +119,7 @@ final class SnapshotProtocol {
             return new Message.SnapshotList(
                     List.copyOf(ids),
                     Optional.ofNullable(json.path("anchor").stringValue(null)).map(Nonce::parse));
-        } catch (IllegalArgumentException e) {
+        } catch (IllegalArgumentException | JacksonException e) {
             throw new QmpException("invalid snapshot ID: " + e.getMessage());
         }
     }

@@ -15,6 +15,7 @@ import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.concurrent.locks.LockSupport;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.core.JacksonException;
 import tools.jackson.databind.JsonNode;
 import tools.jackson.databind.node.ObjectNode;
 
@@ -140,7 +141,7 @@ final class Candidate implements HostLink.Listener {
         }
         try {
             VolumeProtocol.decodeMembers(reply).ifPresent(it -> forwarder.follow(it.version(), it.members()));
-        } catch (IllegalArgumentException e) {
+        } catch (IllegalArgumentException | JacksonException e) {
             throw new QmpException("it reports an invalid member: " + e.getMessage());
         }
         return offer;

@@ -14,6 +14,7 @@ import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
+import tools.jackson.core.JacksonException;
 
 /// The position that a machine's source has stored for each volume, kept in `source.json`. One thread at a time
 /// changes it.
@@ -43,7 +44,7 @@ public final class SourceHistory {
             }
         } catch (NoSuchFileException _) {
             // The machine is new, or was stored by an earlier release.
-        } catch (IOException e) {
+        } catch (IOException | JacksonException e) {
             LOG.warn(
                     "cannot read {} in {}: {}. The next connection replaces it",
                     FILE,

@@ -32,7 +32,7 @@ public final class KeptPoints {
         this.disks = disks;
         try {
             Json.parse(Files.readString(disks.directory().path().resolve(HOLD)))
-                    .forEach(number -> held.add(number.asLong()));
+                    .forEach(number -> held.add(number.asLong(0)));
         } catch (NoSuchFileException _) {
             // No point is held.
         } catch (IOException e) {

@@ -17,6 +17,7 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 import org.slf4j.event.Level;
+import tools.jackson.core.JacksonException;
 import tools.jackson.databind.JsonNode;
 import tools.jackson.databind.node.ObjectNode;
 
@@ -149,7 +150,7 @@ public record MachineRecord(
                     json.path("unsaved").valueStream().map(JsonNode::asString).toList());
         } catch (NoSuchFileException e) {
             throw new IOException("%s is missing. Restore it".formatted(file), e);
-        } catch (IOException | IllegalArgumentException e) {
+        } catch (IOException | IllegalArgumentException | JacksonException e) {
             throw new IOException("cannot read %s: %s".formatted(file, e.getMessage()), e);
         }
     }
