@@ -144,14 +144,6 @@ public interface BlockDevice extends Closeable {
     /// @param length at most [PagePipe#SPLICE_BYTES_MAX]
     /// @return false if the range was not read; the pipe is then unusable unless its contents are unchanged
     default boolean spliceReadNow(long offset, int length, PagePipe pipe) throws BlockException {
-        return lendNow(offset, length, pipe);
-    }
-
-    /// The former name of [#spliceReadNow], which calls it by default.
-    ///
-    /// @deprecated call or override [#spliceReadNow]
-    @Deprecated
-    default boolean lendNow(long offset, int length, PagePipe pipe) throws BlockException {
         return false;
     }
 

@@ -17,10 +17,6 @@ public final class PagePipe implements Closeable {
     /// The largest transfer, in bytes. Finding and splicing that many pages takes about 30 us.
     public static final int SPLICE_BYTES_MAX = 256 << 10;
 
-    /// @deprecated use [#SPLICE_BYTES_MAX]
-    @Deprecated
-    public static final int LENT_BYTES_MAX = SPLICE_BYTES_MAX;
-
     /// A slot for each page, one for the preceding header and one for an unaligned start, rounded up to a power of
     /// two.
     private static final int CAPACITY_BYTES = 2 * SPLICE_BYTES_MAX;
@@ -149,11 +145,5 @@ public final class PagePipe implements Closeable {
     public void close() {
         int _ = Libc.call("close", in);
         int _ = Libc.call("close", out);
-    }
-
-    /// @deprecated use [#spliceFrom]
-    @Deprecated
-    public boolean lend(int file, long offset, int length) {
-        return spliceFrom(file, offset, length);
     }
 }

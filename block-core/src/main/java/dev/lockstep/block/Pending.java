@@ -12,11 +12,4 @@ public interface Pending {
     ///
     /// @throws BlockException if it failed
     void await() throws BlockException;
-
-    /// Waits at most `nanos` nanoseconds; for callers on an event loop.
-    ///
-    /// @return whether the request has succeeded, in which case [#await] must not be called
-    default boolean succeedsWithin(long nanos) {
-        return false;
-    }
 }

@@ -118,7 +118,7 @@ class ControlCommandsTest {
         List<Parameter> parameters = List.of(
                 Parameter.required("disk", Parameter.Type.STRING), Parameter.required("size", Parameter.Type.INTEGER));
         server.register("colo-grow", parameters, (arguments, _) -> {
-            long size = arguments.integer("size");
+            long size = arguments.get("size").longValue();
             if (size == 0) {
                 queries.set(4);
             } else if (queries.get() > 0) {

@@ -102,10 +102,4 @@ public final class QuorumEvents {
         long end = Math.ceilDiv(offset + length, (long) SECTOR_BYTES);
         return data.put("sector-num", first).put("sectors-count", end - first);
     }
-
-    /// @deprecated use [#emit]
-    @Deprecated
-    public void tell(QuorumEvent event) {
-        emit(event);
-    }
 }

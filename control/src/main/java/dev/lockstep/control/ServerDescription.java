@@ -40,16 +40,6 @@ public record ServerDescription(
                 "The networks from which TCP clients may connect, each ADDRESS or ADDRESS/BITS. Default: all, if the address has a host.")
         @Nullable
         List<String> allowFrom) {
-    /// Describes a server that accepts clients from any network.
-    public ServerDescription(
-            Where addr,
-            @Nullable String tlsCreds,
-            @Nullable String tlsAuthz,
-            long maxConnections,
-            long handshakeMaxSeconds) {
-        this(addr, tlsCreds, tlsAuthz, maxConnections, handshakeMaxSeconds, null);
-    }
-
     /// Starts a daemon's NBD server with these options.
     void start(ExportServer exports, UserObjects objects) throws IOException {
         ServerTls tls = tls(objects);

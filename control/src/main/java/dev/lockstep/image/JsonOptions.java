@@ -80,7 +80,7 @@ public final class JsonOptions {
                 json.forEach(item -> items.add(value(item)));
                 yield new Option.Items(items);
             }
-            case BOOLEAN -> Option.Bool.of(json.booleanValue());
+            case BOOLEAN -> new Option.Bool(json.booleanValue());
             case NULL -> new Option.Nothing();
             case NUMBER ->
                 json.canConvertToLong() && json.isIntegralNumber()

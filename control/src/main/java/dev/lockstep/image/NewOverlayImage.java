@@ -10,13 +10,11 @@ import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.open.BlankCheck;
 import dev.lockstep.block.open.FormatGuess;
 import dev.lockstep.block.open.Formats;
-import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Option.Text;
 import dev.lockstep.block.open.Options;
 import java.io.IOException;
-import java.nio.file.Path;
 import org.jspecify.annotations.Nullable;
 
 /// Creates the overlays of live snapshots and the targets of jobs.
@@ -26,27 +24,7 @@ public final class NewOverlayImage {
     /// A backing image as an overlay records it.
     ///
     /// @param file its name, which is valid in any directory
-    public record Below(String file, String format) {
-        /// A node of a graph.
-        ///
-        /// @throws BlockException if no name leads to it
-        /// @deprecated ignores options that change the content, such as an offset
-        @Deprecated
-        public static Below of(Graph graph, Node node) throws BlockException {
-            String name = node.filename();
-            if (name.isEmpty()) {
-                throw new BlockException(
-                        Kind.INVALID,
-                        "node '%s' has no file name to record: create the overlay first and use mode=existing"
-                                .formatted(node.name()));
-            }
-            return new Below(
-                    ImageName.hasProtocol(name)
-                            ? name
-                            : Path.of(name).toAbsolutePath().toString(),
-                    formatOf(graph, node));
-        }
-    }
+    public record Below(String file, String format) {}
 
     /// The format of the first image at or below a node.
     public static String formatOf(Graph graph, Node node) {
@@ -71,20 +49,6 @@ public final class NewOverlayImage {
         return image.find("file") instanceof Options found ? found : image;
     }
 
-    /// Creates an empty image, replacing the content of its file.
-    ///
-    /// @param image options whose `file` locates it
-    /// @param below its backing image, or null
-    /// @throws BlockException if the format is not supported for this purpose
-    public static void make(Options image, String format, long bytes, @Nullable Below below) throws IOException {
-        make(
-                image,
-                format,
-                bytes,
-                below,
-                new Protection(new NeededFiles(), BlankCheck.FORCED, Options.EMPTY, UserObjects.NONE));
-    }
-
     /// What protects the old content of a new image's file, and its future content.
     ///
     /// @param encryption the options of `img create` that encrypt the image; empty for plain text
@@ -92,6 +56,10 @@ public final class NewOverlayImage {
     public record Protection(NeededFiles needed, BlankCheck check, Options encryption, UserObjects objects) {}
 
     /// Creates an empty image, but fails instead of overwriting a protected file.
+    ///
+    /// @param image options whose `file` locates it
+    /// @param below its backing image, or null
+    /// @throws BlockException also if the format is not supported for this purpose
     public static void make(Options image, String format, long bytes, @Nullable Below below, Protection protection)
             throws IOException {
         DiskFormat other = Formats.find(format);

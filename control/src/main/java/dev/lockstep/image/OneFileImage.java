@@ -2,44 +2,16 @@ package dev.lockstep.image;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
-import dev.lockstep.block.format.DiskFormat;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.Inherited;
-import dev.lockstep.block.open.Option;
-import dev.lockstep.block.open.OptionReader;
 import dev.lockstep.block.open.Options;
 import java.io.IOException;
-import java.util.Map;
 
 /// The files of a new image that must fit into one open file.
 ///
 /// @param filename the name of that file
 public record OneFileImage(Gate file, String filename) implements ImageFiles {
-    /// Creates the image, replacing the file's contents.
-    ///
-    /// @param given the values of the format's settings, as in `DiskFormat.NewDisk`
-    /// @throws BlockException also if the format does not support one of them
-    /// @deprecated unused; [NewImage#write] creates images of all formats
-    @Deprecated
-    public void create(DiskFormat format, long bytes, Map<String, String> given) throws BlockException {
-        Options options = Options.EMPTY.with("size", new Option.Whole(bytes));
-        for (Map.Entry<String, String> setting : given.entrySet()) {
-            options = options.with(setting.getKey(), setting.getValue());
-        }
-        try {
-            NewOfFormat.read(
-                            format,
-                            new OptionReader("the format '%s'".formatted(format.name()), options),
-                            new NewImage.Unchecked(filename, UserObjects.NONE))
-                    .write(this);
-        } catch (IOException e) {
-            throw e instanceof BlockException known
-                    ? known
-                    : new BlockException(Kind.IO, String.valueOf(e.getMessage()), e);
-        }
-    }
-
     @Override
     public void make(String name, Writing writing) throws BlockException {
         throw new BlockException(

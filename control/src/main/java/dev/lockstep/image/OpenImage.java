@@ -41,7 +41,7 @@ import org.jspecify.annotations.Nullable;
 ///     ... disk.read(...), image.image().driver(), image.graph() ...
 /// }
 /// ```
-public final class OpenImage implements AutoCloseable, BitmapBridge {
+public final class OpenImage implements AutoCloseable {
     /// The cluster size of a temporary snapshot, which is QEMU's default.
     private static final int SNAPSHOT_CLUSTER_BYTES = 64 << 10;
 
@@ -189,7 +189,6 @@ public final class OpenImage implements AutoCloseable, BitmapBridge {
     /// Returns the first dirty bitmap with this name in the backing chain.
     ///
     /// @throws BlockException if there is none
-    @Override
     public DirtyBitmap bitmap(String name) throws BlockException {
         DirtyBitmap found = bitmap(graph, image(), name);
         if (found != null) {

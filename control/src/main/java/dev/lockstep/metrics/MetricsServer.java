@@ -70,28 +70,9 @@ public final class MetricsServer implements Closeable {
         Response handle(HttpExchange request) throws IOException, InterruptedException;
     }
 
-    /// Starts listening.
-    ///
-    /// @param monitor queried for each request
-    public MetricsServer(InetSocketAddress address, Queries monitor) throws IOException {
-        this(
-                new Address.Tcp(
-                        address.isUnresolved()
-                                ? address.getHostString()
-                                : address.getAddress().getHostAddress(),
-                        address.getPort()),
-                monitor);
-    }
-
     /// Starts listening on all addresses of a host.
     ///
     /// @param monitor queried for each request
-    public MetricsServer(Address.Tcp address, Queries monitor) throws IOException {
-        this(address, monitor, false);
-    }
-
-    /// Starts listening on all addresses of a host.
-    ///
     /// @param isPrivate whether only this process's user and root are admitted
     public MetricsServer(Address.Tcp address, Queries monitor, boolean isPrivate) throws IOException {
         this.isPrivate = isPrivate;

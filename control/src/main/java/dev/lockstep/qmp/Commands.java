@@ -68,7 +68,7 @@ final class Commands {
             throw notFound("The command %s has not been found".formatted(request.command()));
         }
         command.type().arguments().check("", request.arguments());
-        return command.handler().run(new Arguments(request.arguments()), caller);
+        return command.handler().run(request.arguments(), caller);
     }
 
     static QmpException notFound(String description) {

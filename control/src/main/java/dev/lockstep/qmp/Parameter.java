@@ -71,12 +71,4 @@ public record Parameter(String name, ArgumentType type, boolean optional, String
     public static Parameter optional(String name, Type type) {
         return new Parameter(name, type, true, "");
     }
-
-    /// Creates a parameter without a description.
-    ///
-    /// @deprecated use [#required] or [#optional(String, Type)]
-    @Deprecated
-    public Parameter(String name, Type type, boolean optional) {
-        this(name, type, optional, "");
-    }
 }

@@ -185,11 +185,6 @@ public final class QmpClient implements AutoCloseable {
         }
     }
 
-    /// Returns the monitor's address.
-    public Address address() {
-        return address;
-    }
-
     /// Whether the host checks the ID in a [VolumeSelector]. An earlier release selects by name only.
     public boolean checksVolumeIds() {
         return volumeIds;

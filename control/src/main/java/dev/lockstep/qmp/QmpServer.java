@@ -322,8 +322,8 @@ public final class QmpServer implements AutoCloseable {
         return list;
     }
 
-    private static ObjectNode negotiate(Arguments arguments) throws QmpException {
-        JsonNode enable = arguments.json().get("enable");
+    private static ObjectNode negotiate(ObjectNode arguments) throws QmpException {
+        JsonNode enable = arguments.get("enable");
         if (enable != null && !enable.isEmpty()) {
             throw new QmpException("Capability %s is not available: this server has none".formatted(enable.get(0)));
         }

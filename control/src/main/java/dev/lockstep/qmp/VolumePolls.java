@@ -57,7 +57,7 @@ public final class VolumePolls implements CommandHandler {
     }
 
     @Override
-    public JsonNode run(Arguments arguments, Caller caller) throws IOException, InterruptedException {
+    public JsonNode run(ObjectNode arguments, Caller caller) throws IOException, InterruptedException {
         Map<Long, Poll> known = byConnection.get(caller);
         Map<Long, Poll> polls = known == null ? new ConcurrentHashMap<>() : known;
         if (known == null) {
@@ -67,13 +67,13 @@ public final class VolumePolls implements CommandHandler {
                 polls.values().forEach(Poll::disconnect);
             });
         }
-        for (JsonNode id : arguments.json().path("remove")) {
+        for (JsonNode id : arguments.path("remove")) {
             Poll removed = polls.remove(id.asLong());
             if (removed != null) {
                 removed.disconnect();
             }
         }
-        for (JsonNode added : arguments.json().path("add")) {
+        for (JsonNode added : arguments.path("add")) {
             if (polls.size() >= POLLS_MAX || !(added.get("arguments") instanceof ObjectNode given)) {
                 throw new QmpException(
                         "a poll needs 'arguments', and a connection may have %d polls".formatted(POLLS_MAX));
@@ -86,7 +86,7 @@ public final class VolumePolls implements CommandHandler {
                             added.path("lazy").asBoolean());
         }
 
-        boolean partial = arguments.json().path("partial").asBoolean();
+        boolean partial = arguments.path("partial").asBoolean();
         ArrayNode changed = Json.array();
         for (Map.Entry<Long, Poll> poll : polls.entrySet()) {
             ObjectNode outcome = poll.getValue().runAndCompare(partial);

@@ -4,8 +4,12 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.open.BlankCheck;
+import dev.lockstep.block.open.Options;
 import dev.lockstep.image.ImageText;
+import dev.lockstep.image.NeededFiles;
 import dev.lockstep.image.NewOverlayImage;
+import dev.lockstep.image.UserObjects;
 import dev.lockstep.nbd.client.RemoteDevice;
 import java.io.RandomAccessFile;
 import java.nio.ByteBuffer;
@@ -189,7 +193,13 @@ class NodeBitmapsTest {
         for (String each : List.of(format, copyFormat)) {
             String name = "image" + images.size();
             String file = directory.resolve(name).toString();
-            NewOverlayImage.make(ImageText.parse(file), each, SIZE, null);
+            NewOverlayImage.make(
+                    ImageText.parse(file),
+                    each,
+                    SIZE,
+                    null,
+                    new NewOverlayImage.Protection(
+                            new NeededFiles(), BlankCheck.FORCED, Options.EMPTY, UserObjects.NONE));
             images.add("{'driver': '%s', 'node-name': '%s', 'file': {'driver': 'file', 'filename': '%s'}}"
                     .formatted(each, name, file));
             run("blockdev-add", images.getLast());

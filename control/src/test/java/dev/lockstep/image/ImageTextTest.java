@@ -31,7 +31,7 @@ class ImageTextTest {
                 JsonOptions.parse("{'driver':'raw','file.driver':'null-co','file.size':5,'file.read-only':true}");
         assertEquals(nested, dotted);
         assertEquals(new Option.Whole(5), nested.find("file.size"));
-        assertEquals(Option.Bool.of(true), nested.find("file.read-only"));
+        assertEquals(new Option.Bool(true), nested.find("file.read-only"));
         assertEquals(new Option.Nothing(), JsonOptions.parse("{'backing':null}").find("backing"));
         for (String wrong : List.of("", "[]", "{", "{'a':1,'a':2}", "{'a':1,'a.b':2}", "{} {}")) {
             assertThrows(IllegalArgumentException.class, () -> JsonOptions.parse(wrong), wrong);

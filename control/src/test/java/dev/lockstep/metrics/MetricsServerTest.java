@@ -11,6 +11,7 @@ import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.control.Daemon;
 import dev.lockstep.image.KeyValues;
+import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.RequestStatistics.Operation;
@@ -19,8 +20,6 @@ import dev.lockstep.nbd.client.RemoteOptions;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpServer;
 import java.io.IOException;
-import java.net.InetAddress;
-import java.net.InetSocketAddress;
 import java.net.URI;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
@@ -54,7 +53,7 @@ class MetricsServerTest {
     private final HttpClient client = HttpClient.newHttpClient();
 
     MetricsServerTest() throws IOException {
-        http = new MetricsServer(new InetSocketAddress(InetAddress.getLoopbackAddress(), 0), monitor::execute);
+        http = new MetricsServer(new Address.Tcp("127.0.0.1", 0), monitor::execute, false);
     }
 
     private HttpResponse<String> get(String path) throws IOException, InterruptedException {

@@ -59,7 +59,7 @@ class QmpClientTest {
         server = new QmpServer(new QmpServer.Version(1, 2, 3), InstantSource.system());
         server.register("twice", List.of(Parameter.required("n", Parameter.Type.INTEGER)), (arguments, caller) -> {
             caller.whenGone(gone::incrementAndGet);
-            return Json.object().put("n", 2 * arguments.integer("n"));
+            return Json.object().put("n", 2 * arguments.get("n").longValue());
         });
         server.register("slow", List.of(), (_, _) -> {
             mayEnd.await();

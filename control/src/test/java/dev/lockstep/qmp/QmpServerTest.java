@@ -53,7 +53,7 @@ class QmpServerTest {
                         Parameter.required("text", Parameter.Type.STRING),
                         Parameter.optional("times", Parameter.Type.INTEGER),
                         Parameter.optional("loud", Parameter.Type.BOOLEAN)),
-                (arguments, _) -> arguments.json());
+                (arguments, _) -> arguments);
         server.register("slow", List.of(), (_, _) -> {
             slowMayEnd.await();
             return Json.object();

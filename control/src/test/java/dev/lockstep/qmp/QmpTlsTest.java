@@ -63,7 +63,7 @@ class QmpTlsTest {
         server.register(
                 "echo",
                 List.of(Parameter.required("text", Parameter.Type.STRING)),
-                (arguments, _) -> arguments.json().deepCopy());
+                (arguments, _) -> arguments.deepCopy());
         try (QmpClient client = connect(listen(TlsAuthorization.ANYONE), key("alice"))) {
             String text = "x".repeat(200_000);
             assertEquals(

@@ -41,7 +41,7 @@ class SharedConnectionTest {
 
     private QmpServer volume() {
         QmpServer volume = monitor();
-        volume.register("echo", List.of(Parameter.optional("text", Parameter.Type.STRING)), (given, _) -> given.json());
+        volume.register("echo", List.of(Parameter.optional("text", Parameter.Type.STRING)), (given, _) -> given);
         volume.register("wait", List.of(), (_, _) -> {
             release.acquire();
             return Json.object();

@@ -138,19 +138,4 @@ public record Export(
                     .formatted(what, bytes, NbdProtocol.STRING_BYTES_MAX));
         }
     }
-
-    /// Creates an export with new statistics.
-    ///
-    /// @deprecated use a shorter constructor and the `with` methods
-    @Deprecated
-    public Export(
-            String name,
-            String description,
-            Gate root,
-            boolean tlsOnly,
-            int minimumBlockSize,
-            boolean resizable,
-            List<MetaContext> contexts) {
-        this(name, description, root, tlsOnly, minimumBlockSize, resizable, contexts, new RequestStatistics());
-    }
 }

@@ -127,24 +127,6 @@ public interface Exports {
         return null;
     }
 
-    /// The result of [#scheduling].
-    ///
-    /// @deprecated a server chooses its threads by [#isReplicated] and [#isReplica]
-    @Deprecated
-    enum Scheduling {
-        VIRTUAL_THREADS,
-        FLUSH_THREAD,
-        DEDICATED_LOOP
-    }
-
-    /// Returns a hint that servers ignore.
-    ///
-    /// @deprecated override [#isReplicated] and [#isReplica]
-    @Deprecated
-    default Scheduling scheduling(Export export) {
-        return Scheduling.VIRTUAL_THREADS;
-    }
-
     /// Whether writes usually wait for other hosts or come from them. The server then warns if the threads of its
     /// event loops cannot execute them, and does not poll after a slow request.
     default boolean isReplicated() {

@@ -5,7 +5,6 @@ import dev.lockstep.nbd.Exports.Refused;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Set;
-import org.jspecify.annotations.Nullable;
 
 /// The server's side of the fixed newstyle handshake, as a state machine:
 ///
@@ -69,16 +68,7 @@ public record Negotiation(Exports exports, boolean manyConnections, Set<Degradat
             HeaderStyle style,
             int blockSize,
             List<ContextSelection.Selected> contexts)
-            implements State {
-        /// Creates the state for a client that may send requests of any alignment.
-        ///
-        /// @deprecated use the form that takes a block size
-        @Deprecated
-        public Transmission(
-                Export export, long size, int flags, HeaderStyle style, List<ContextSelection.Selected> contexts) {
-            this(export, size, flags, style, 1, contexts);
-        }
-    }
+            implements State {}
 
     /// The server is shutting down. Options are rejected until the client disconnects or times out.
     public record Leaving() implements State {}
@@ -113,28 +103,6 @@ public record Negotiation(Exports exports, boolean manyConnections, Set<Degradat
     /// @param contexts the client's latest selection
     public record Agreement(
             boolean fixedNewstyle, boolean tls, boolean noZeroes, HeaderStyle style, ContextSelection contexts) {
-
-        /// Creates an agreement, ignoring `blockSizesOf`.
-        ///
-        /// @deprecated clients that do not ask for block sizes are now accepted
-        @Deprecated
-        public Agreement(
-                boolean fixedNewstyle,
-                boolean tls,
-                boolean noZeroes,
-                HeaderStyle style,
-                ContextSelection contexts,
-                @Nullable String blockSizesOf) {
-            this(fixedNewstyle, tls, noZeroes, style, contexts);
-        }
-
-        /// Returns null.
-        ///
-        /// @deprecated use [Transmission#blockSize]
-        @Deprecated
-        public @Nullable String blockSizesOf() {
-            return null;
-        }
 
         /// Returns the state after the TLS handshake, which retains only the client flags.
         static Agreement behindTls(boolean noZeroes) {
@@ -181,11 +149,6 @@ public record Negotiation(Exports exports, boolean manyConnections, Set<Degradat
     /// @param next the state that follows
     /// @param replies to be sent, in this order
     public record Step(State next, List<Reply> replies) {}
-
-    /// Creates a negotiation with all features except TLS.
-    public Negotiation(Exports exports, boolean manyConnections) {
-        this(exports, manyConnections, Set.of(), Tls.OFF);
-    }
 
     /// Returns the handshake flags of the greeting.
     public int handshakeFlags() {

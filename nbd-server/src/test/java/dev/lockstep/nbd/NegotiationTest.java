@@ -20,6 +20,7 @@ import dev.lockstep.nbd.Negotiation.ToOption;
 import dev.lockstep.nbd.Negotiation.Transmission;
 import dev.lockstep.nbd.conformance.Covers;
 import java.util.List;
+import java.util.Set;
 import org.junit.jupiter.api.Test;
 
 /// Tests every state and message of the NBD handshake, without a socket.
@@ -29,7 +30,8 @@ class NegotiationTest {
 
     private final Export disk = new Export("disk", "a disk", new Gate(new MemoryDevice("disk", SIZE)));
     private final Export frozen = new Export("frozen", Gate.readOnly(new MemoryDevice("frozen", SIZE)));
-    private final Negotiation negotiation = new Negotiation(Exports.of(disk, frozen), true);
+    private final Negotiation negotiation =
+            new Negotiation(Exports.of(disk, frozen), true, Set.of(), Negotiation.Tls.OFF);
 
     @Test
     @Covers("handshake-flags.fixed")
@@ -268,7 +270,7 @@ class NegotiationTest {
     @Covers({"list-context.wildcard", "context.wildcard-set"})
     void a_query_matches_an_exact_name_or_a_prefix_that_ends_in_a_colon() {
         Export rich = rich();
-        Negotiation server = new Negotiation(Exports.of(rich), true);
+        Negotiation server = new Negotiation(Exports.of(rich), true, Set.of(), Negotiation.Tls.OFF);
         State extended = extended(server);
         List.of(
                         new Match("qemu:dirty-bitmap:", List.of(2, 3)),
@@ -293,7 +295,7 @@ class NegotiationTest {
     @Covers("set-context.wide")
     void a_64_bit_context_requires_extended_headers() {
         Export wide = new Export("wide", disk.root()).withContext(new WideContext());
-        Negotiation server = new Negotiation(Exports.of(wide), true);
+        Negotiation server = new Negotiation(Exports.of(wide), true, Set.of(), Negotiation.Tls.OFF);
         State compact = server.step(
                         server.step(server.start(), new ClientFlags(BOTH_FLAGS)).next(),
                         new Asked(new Option.StructuredReply()))

@@ -2,7 +2,6 @@ package dev.lockstep.block.bitmap;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
-import dev.lockstep.block.qcow2.bitmaps.PersistentBitmap;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.concurrent.locks.ReentrantLock;
@@ -10,8 +9,7 @@ import org.jspecify.annotations.Nullable;
 
 /// A dirty bitmap: the ranges of a disk that were written since a point in time. Any thread may read and mark it;
 /// [DirtyBitmaps] edits it.
-@SuppressWarnings("deprecation")
-public final class DirtyBitmap extends PersistentBitmap {
+public final class DirtyBitmap {
     /// The minimum granularity: 512 bytes.
     public static final int GRANULARITY_BITS_MIN = 9;
 
@@ -130,13 +128,11 @@ public final class DirtyBitmap extends PersistentBitmap {
     }
 
     /// The name, which is unique on its disk.
-    @Override
     public String name() {
         return name;
     }
 
     /// Bytes per bit: a power of two from 512 to 2 GiB.
-    @Override
     public long granularity() {
         return 1L << granularityBits;
     }
@@ -152,13 +148,11 @@ public final class DirtyBitmap extends PersistentBitmap {
     }
 
     /// Whether it records writes.
-    @Override
     public boolean isEnabled() {
         return state.get().enabled;
     }
 
     /// Whether it is valid. It is not if its last user failed to store it.
-    @Override
     public boolean isConsistent() {
         return consistent;
     }
@@ -197,7 +191,6 @@ public final class DirtyBitmap extends PersistentBitmap {
     /// The live bits, which are loaded from storage on first use.
     ///
     /// @throws BlockException if they cannot be read or are inconsistent
-    @Override
     public ClusterBitmap bits() throws BlockException {
         checkConsistent();
         return state.get().marks.all();

@@ -4,7 +4,6 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.bitmap.DirtyBitmap.Marks;
 import dev.lockstep.block.bitmap.DirtyBitmap.State;
-import dev.lockstep.block.qcow2.bitmaps.PersistentBitmap;
 import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
 import java.util.LinkedHashMap;
@@ -355,21 +354,5 @@ public final class DirtyBitmaps {
         if (!possible) {
             throw new BlockException(Kind.INVALID, "%s: %s".formatted(disk, reason));
         }
-    }
-
-    /// Adds a persistent bitmap.
-    ///
-    /// @deprecated use [#add(String, long, boolean)]
-    @Deprecated
-    public void add(String name, long granularity) throws BlockException {
-        add(name, granularity, true);
-    }
-
-    /// Merges `source` into the named bitmap.
-    ///
-    /// @deprecated use [#merge(String, DirtyBitmap, long)]
-    @Deprecated
-    public void merge(String name, PersistentBitmap source, long sourceSize) throws BlockException {
-        merge(name, (DirtyBitmap) source, sourceSize);
     }
 }

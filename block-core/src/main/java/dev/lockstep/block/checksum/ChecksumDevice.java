@@ -157,15 +157,6 @@ public final class ChecksumDevice extends FilterDevice implements Resizable {
         return store.checksums.checkHoles(child.extents(offset, end - offset), ledger::nextFault);
     }
 
-    /// Reads and checks whole blocks, and records the bad ones without repairing them. The buffer's position stays.
-    ///
-    /// @param reader the image, or another view of it
-    public Inspection inspect(BlockDevice reader, long offset, ByteBuffer data) throws BlockException {
-        try (var _ = blocks.ranges.shared(offset, data.remaining())) {
-            return blocks.inspect(reader, offset, data);
-        }
-    }
-
     /// Returns what the checksums show about single blocks.
     public BlockEvidence evidence() {
         return evidence;

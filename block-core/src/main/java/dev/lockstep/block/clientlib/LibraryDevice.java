@@ -78,13 +78,6 @@ public final class LibraryDevice implements BlockDevice, Resizable, SharedAlignm
     /// Opens a disk and takes ownership of it.
     ///
     /// @param opening runs on a thread that may block
-    public static LibraryDevice open(IoCall<LibraryDisk> opening, boolean readOnly) throws BlockException {
-        return open(opening, readOnly, false);
-    }
-
-    /// Opens a disk and takes ownership of it.
-    ///
-    /// @param opening runs on a thread that may block
     /// @param ignoresFlush whether flush requests return at once (`cache.no-flush=on`)
     public static LibraryDevice open(IoCall<LibraryDisk> opening, boolean readOnly, boolean ignoresFlush)
             throws BlockException {

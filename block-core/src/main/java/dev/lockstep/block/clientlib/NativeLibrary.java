@@ -79,10 +79,6 @@ public final class NativeLibrary {
         }
     }
 
-    /// A function that does not set `errno`.
-    private static final Function NOTHING =
-            new Function(Linker.nativeLinker().defaultLookup().findOrThrow("getpid"), Returns.STATUS);
-
     private NativeLibrary(SymbolLookup symbols) {
         this.symbols = symbols;
     }
@@ -102,19 +98,6 @@ public final class NativeLibrary {
                     "cannot open a %s disk: its client library %s cannot be loaded; install the package %s"
                             .formatted(system, file, packageName),
                     e);
-        }
-    }
-
-    /// Returns the calling thread's `errno`.
-    ///
-    /// @deprecated the JVM may overwrite `errno` before a callback reaches Java code; see
-    ///     [LibraryDisk#errorOf]
-    @Deprecated
-    public static int errno() {
-        try (Arena arena = Arena.ofConfined()) {
-            MemorySegment errno = arena.allocate(Libc.ERRNO_BYTES, Libc.ERRNO_BYTES);
-            long _ = NOTHING.call(errno, new long[PARAMETERS]);
-            return Function.number(errno);
         }
     }
 

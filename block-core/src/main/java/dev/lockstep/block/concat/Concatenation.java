@@ -177,11 +177,4 @@ public final class Concatenation implements BlockDevice, Located {
         owned.forEach(device -> attempts.make(device::close));
         attempts.finish();
     }
-
-    /// @deprecated use [#spliceReadNow]
-    @Deprecated
-    @Override
-    public boolean lendNow(long offset, int length, PagePipe pipe) throws BlockException {
-        return spliceReadNow(offset, length, pipe);
-    }
 }

@@ -17,11 +17,6 @@ public final class StreamCopy {
     private final ByteBuffer buffer;
     private final AtomicLong done = new AtomicLong();
 
-    /// Prepares one call of [#read] or [#write].
-    public StreamCopy(CopyOptions options) {
-        this(options, CopyControl.NONE);
-    }
-
     /// Prepares a copy that calls [CopyControl#await] before each chunk, and no other method of the control.
     public StreamCopy(CopyOptions options, CopyControl control) {
         this.options = options;

@@ -5,8 +5,7 @@ import dev.lockstep.block.Units;
 import java.nio.ByteBuffer;
 
 /// Encrypts sectors with an IV derived from the sector number, as dm-crypt does. Thread-safe.
-@SuppressWarnings("deprecation")
-public final class SectorCipher extends AesXts {
+public final class SectorCipher {
     /// The sector size in bytes.
     public static final int SECTOR_BYTES = Units.SECTOR_BYTES;
 
@@ -31,7 +30,6 @@ public final class SectorCipher extends AesXts {
     /// @param offset the byte offset of the first sector
     /// @param source is consumed entirely
     /// @param target must have room for as many bytes
-    @Override
     public void encrypt(long offset, ByteBuffer source, ByteBuffer target) {
         crypt(encrypting, offset, source, target);
     }
@@ -40,7 +38,6 @@ public final class SectorCipher extends AesXts {
     ///
     /// @param offset the byte offset of the first sector
     /// @param bytes its position and limit do not change
-    @Override
     public void decrypt(long offset, ByteBuffer bytes) {
         crypt(decrypting, offset, bytes.duplicate(), bytes.duplicate());
     }

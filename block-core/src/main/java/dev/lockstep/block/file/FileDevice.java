@@ -504,11 +504,4 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
             inlineWrites.slowRequestEnds();
         }
     }
-
-    /// @deprecated use [#spliceReadNow]
-    @Deprecated
-    @Override
-    public boolean lendNow(long offset, int length, PagePipe pipe) {
-        return spliceReadNow(offset, length, pipe);
-    }
 }

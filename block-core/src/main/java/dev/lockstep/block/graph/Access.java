@@ -51,15 +51,9 @@ public record Access(
         NONE
     }
 
-    /// Creates an access of a user that is not a job.
-    public Access(
-            boolean readOnly, Sharing sharing, Changes changes, @Nullable String thread, Permissions permissions) {
-        this(readOnly, sharing, changes, thread, permissions, false);
-    }
-
-    /// Creates an access without an I/O thread or additional permissions.
+    /// Creates an access of a user that is not a job, without an I/O thread or additional permissions.
     public Access(boolean readOnly, Sharing sharing, Changes changes) {
-        this(readOnly, sharing, changes, null, Permissions.NONE);
+        this(readOnly, sharing, changes, null, Permissions.NONE, false);
     }
 
     /// Creates an access that allows any graph change.

@@ -31,8 +31,7 @@ import org.jspecify.annotations.Nullable;
 ///     change.commit();
 /// }
 /// ```
-@SuppressWarnings("deprecation")
-public final class Change extends Graph.Drain {
+public final class Change implements AutoCloseable {
     /// Opens a node again.
     @FunctionalInterface
     public interface Opening {

@@ -21,12 +21,6 @@ public record EdgeReport(
         boolean sharesWrites,
         @Nullable Gate gate,
         boolean isJob) {
-    /// Describes an unknown edge that no job uses.
-    public EdgeReport(
-            @Nullable Node parent, String user, String role, Node target, boolean writes, boolean sharesWrites) {
-        this(parent, user, role, target, writes, sharesWrites, null, false);
-    }
-
     /// Names a job as the user of an edge, for messages.
     public static String jobUser(String id) {
         return "job '" + id + "'";

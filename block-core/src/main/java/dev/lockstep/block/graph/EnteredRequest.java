@@ -13,13 +13,4 @@ record EnteredRequest(Gate gate, Pending request) implements Pending {
             gate.uncount();
         }
     }
-
-    @Override
-    public boolean succeedsWithin(long nanos) {
-        boolean done = request.succeedsWithin(nanos);
-        if (done) {
-            gate.uncount();
-        }
-        return done;
-    }
 }

@@ -584,11 +584,4 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
             throw cause.again();
         }
     }
-
-    /// @deprecated use [#spliceReadNow]
-    @Deprecated
-    @Override
-    public boolean lendNow(long offset, int length, PagePipe pipe) throws BlockException {
-        return spliceReadNow(offset, length, pipe);
-    }
 }

@@ -32,7 +32,7 @@ import org.jspecify.annotations.Nullable;
 ///
 /// Reading the graph never blocks. A request must not change the graph, since the change would wait for that
 /// request.
-public final class Graph implements DrainBridge {
+public final class Graph {
     /// An unlimited time-out that still fits in nanoseconds.
     private static final Duration FOREVER = Duration.ofDays(36_500);
 
@@ -318,28 +318,6 @@ public final class Graph implements DrainBridge {
         }
     }
 
-    /// Drains all root edges above a node, without a time-out, until the result is closed.
-    @Override
-    public Change drain(Node node) {
-        try {
-            return change(FOREVER, node);
-        } catch (BlockException e) {
-            throw new IllegalArgumentException(e.getMessage(), e);
-        }
-    }
-
-    /// Runs [Change#replace] in a change of its own, without a time-out.
-    ///
-    /// @throws IllegalArgumentException if the sizes differ
-    public void replace(Node before, Node after) {
-        try (Change change = change(FOREVER, before, after)) {
-            change.replace(before, after);
-            change.commit();
-        } catch (BlockException e) {
-            throw new IllegalArgumentException(e.getMessage(), e);
-        }
-    }
-
     /// Removes an unused node, closes its device and disconnects its child edges.
     ///
     /// @throws BlockException if the node is in use, or closing failed
@@ -546,16 +524,5 @@ public final class Graph implements DrainBridge {
         if (!nodes.contains(node)) {
             throw new IllegalArgumentException("'%s' is not in this graph".formatted(node.name()));
         }
-    }
-
-    /// A drained section of the graph, which ends when it is closed.
-    ///
-    /// @deprecated use [Change]
-    @Deprecated
-    public abstract static sealed class Drain implements AutoCloseable permits Change {
-        Drain() {}
-
-        @Override
-        public abstract void close();
     }
 }

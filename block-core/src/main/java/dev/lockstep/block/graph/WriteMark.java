@@ -143,10 +143,4 @@ public final class WriteMark {
             listener.exceeded(limit, end);
         }
     }
-
-    /// @deprecated use [#setThreshold]
-    @Deprecated
-    public void tellBeyond(long bytes, Listener callback) {
-        setThreshold(bytes, callback);
-    }
 }

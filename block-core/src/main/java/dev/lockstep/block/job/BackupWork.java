@@ -108,41 +108,19 @@ public final class BackupWork implements LiveWork {
         void tell(boolean whole);
     }
 
-    /// Prepares a backup. The caller must commit [#begin] before it starts the job, or the job fails.
+    /// How a backup copies.
     ///
     /// @param compress whether to write compressed clusters
     /// @param discardSource whether to discard copied ranges on the source, if it is writable
     /// @param leastUnit as for [CopyBeforeWrite#clusterBytes(long)]
-    /// @throws BlockException if the sizes differ or another user of a node conflicts
-    public BackupWork(
-            LiveOptions options, Node source, Node target, boolean compress, boolean discardSource, long leastUnit)
-            throws BlockException {
-        this(options, source, target, compress, discardSource, leastUnit, LiveOptions.GUEST_TIMEOUT);
-    }
-
-    /// Prepares a backup with a time-out for guest writes.
-    ///
     /// @param writeTimeout how long a write waits for the target before the backup fails; zero for no limit
-    /// @throws BlockException if the sizes differ or another user of a node conflicts
-    public BackupWork(
-            LiveOptions options,
-            Node source,
-            Node target,
-            boolean compress,
-            boolean discardSource,
-            long leastUnit,
-            Duration writeTimeout)
-            throws BlockException {
-        this(options, source, target, new Settings(compress, discardSource, leastUnit, writeTimeout, false));
-    }
-
-    /// The parameters of the constructors, and the treatment of lost blocks.
-    ///
     /// @param zeroLost whether a block that no replica can read is copied as zeroes, and listed in [LiveJob#lost]
     public record Settings(
             boolean compress, boolean discardSource, long leastUnit, Duration writeTimeout, boolean zeroLost) {}
 
-    /// Prepares a backup that may continue past lost blocks.
+    /// Prepares a backup. The caller must commit [#begin] before it starts the job, or the job fails.
+    ///
+    /// @throws BlockException if the sizes differ or another user of a node conflicts
     public BackupWork(LiveOptions options, Node source, Node target, Settings settings) throws BlockException {
         this.options = options;
         StalledEdges.requireNone(options.graph(), target);
@@ -485,11 +463,5 @@ public final class BackupWork implements LiveWork {
         } catch (BlockException e) {
             throw new UncheckedIOException(e);
         }
-    }
-
-    /// @deprecated use [#setListener]
-    @Deprecated
-    public void tell(Ended callback) {
-        setListener(callback);
     }
 }

@@ -70,14 +70,6 @@ public record LiveOptions(
         }
     }
 
-    /// Returns the time-out for draining requests before a graph change.
-    ///
-    /// @deprecated use [#drainTimeout]
-    @Deprecated
-    public Duration patience() {
-        return drainTimeout;
-    }
-
     /// Applies the request limits to copy options.
     CopyOptions copying(CopyOptions common) {
         return common.withRequests(requests.bytes(), requests.most());

@@ -181,9 +181,4 @@ public record JournalEntry(Kind kind, long number, long other, int count, ByteBu
     static ByteBuffer copy(FileContents file, long position, int length) {
         return file.read(position, length).order(ByteOrder.LITTLE_ENDIAN);
     }
-
-    /// Returns the CRC-32C of the remaining bytes, and consumes them.
-    public static int checksum(ByteBuffer bytes) {
-        return Digests.crc32c(bytes);
-    }
 }

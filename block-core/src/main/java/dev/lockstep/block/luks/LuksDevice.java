@@ -11,7 +11,6 @@ import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.Zeroes;
-import dev.lockstep.block.crypto.AesXts;
 import dev.lockstep.block.crypto.SectorCipher;
 import dev.lockstep.block.format.HostFile;
 import dev.lockstep.block.graph.Gate;
@@ -231,12 +230,4 @@ public final class LuksDevice implements BlockDevice, Resizable {
 
     @Override
     public void close() {}
-
-    /// Wraps a file whose sectors are encrypted with AES-XTS.
-    ///
-    /// @deprecated use [#whole(Gate, SectorCipher)]
-    @Deprecated
-    public static LuksDevice whole(Gate file, AesXts cipher) {
-        return whole(file, cipher.asSectorCipher());
-    }
 }

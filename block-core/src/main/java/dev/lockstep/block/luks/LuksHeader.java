@@ -210,20 +210,4 @@ public record LuksHeader(
             return new BlockException(kind, "%s: LUKS header: %s".formatted(description, reason));
         }
     }
-
-    /// Creates the header of an AES-XTS volume.
-    ///
-    /// @deprecated use the form that takes a [CipherSpec]
-    @Deprecated
-    public LuksHeader(
-            String hash,
-            long payloadBytes,
-            int keyBytes,
-            ByteBuffer digest,
-            ByteBuffer digestSalt,
-            long digestRounds,
-            String uuid,
-            List<Slot> slots) {
-        this(CipherSpec.AES_XTS, hash, payloadBytes, keyBytes, digest, digestSalt, digestRounds, uuid, slots);
-    }
 }

@@ -16,7 +16,7 @@ import java.util.UUID;
 /// @param file the file that contains it
 /// @param offset the file offset of its header
 /// @param key the volume key
-public record LuksVolume(Gate file, long offset, LuksHeader header, ByteBuffer key) implements CipherBridge {
+public record LuksVolume(Gate file, long offset, LuksHeader header, ByteBuffer key) {
     private static final int KEY_BYTES_MAX = 64;
     private static final int ALIGNMENT = 4096;
 
@@ -84,7 +84,6 @@ public record LuksVolume(Gate file, long offset, LuksHeader header, ByteBuffer k
     }
 
     /// Returns the cipher for the payload.
-    @Override
     public SectorCipher cipher() {
         return new SectorCipher(header.cipher(), keyBytes());
     }

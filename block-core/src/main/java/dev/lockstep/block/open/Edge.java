@@ -138,12 +138,6 @@ public final class Edge {
                 .orElse(0);
     }
 
-    /// Returns the child's node name.
-    public String nodeName() {
-        Node node = node();
-        return node == null ? "" : node.name();
-    }
-
     /// Looks up a node in the same graph. Returns null if there is none.
     public @Nullable Node nodeBeside(String name) {
         return within == null ? null : within.node(name);

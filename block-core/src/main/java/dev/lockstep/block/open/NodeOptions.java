@@ -164,25 +164,10 @@ public final class NodeOptions extends OptionReader {
         return edge;
     }
 
-    /// Requests a list of children, given as `children.0.driver=...` or as an array. They are
-    /// written whenever the node is, and nothing else may write to them.
+    /// Requests a quorum's children, given as `children.0.driver=...` or as an array. The quorum opens them itself.
+    /// They are written whenever the node is, and nothing else may write to them.
     ///
     /// @param repairs whether the node writes to them even if it has no writer itself
-    public List<Edge> children(String key, boolean repairs) throws BlockException {
-        Inherited inherited = common.inheritable().forChild();
-        List<Edge> made = new ArrayList<>();
-        for (Option one : items(key, "devices")) {
-            made.add(edge(
-                    one,
-                    key + "." + made.size(),
-                    repairs ? inherited.withReadOnly(false) : inherited,
-                    repairs ? Sharing.NOBODY : Sharing.USERS_ALONE));
-        }
-        return made;
-    }
-
-    /// Requests children as [#children(String, boolean)] does, for a quorum, which opens them itself.
-    ///
     /// @param isCompared whether every read compares several of them
     List<QuorumEdge> copies(String key, boolean repairs, boolean isCompared) throws BlockException {
         List<Option> items = items(key, "devices");
@@ -252,13 +237,5 @@ public final class NodeOptions extends OptionReader {
                         unmap,
                         detect,
                         inherited.aio()));
-    }
-
-    /// Reads a list of children that the driver does not repair.
-    ///
-    /// @deprecated use [#children(String, boolean)]
-    @Deprecated
-    public List<Edge> children(String key) throws BlockException {
-        return children(key, false);
     }
 }

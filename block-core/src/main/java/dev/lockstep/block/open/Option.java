@@ -12,20 +12,7 @@ public sealed interface Option permits Option.Text, Option.Whole, Option.Bool, O
     record Whole(long value) implements Option {}
 
     /// A boolean.
-    sealed interface Bool extends Option {
-        /// Returns the option with this value.
-        static Bool of(boolean value) {
-            return new Truth(value);
-        }
-
-        boolean value();
-    }
-
-    /// The only implementation of [Bool].
-    ///
-    /// @deprecated use [Bool]
-    @Deprecated
-    record Truth(boolean value) implements Bool {}
+    record Bool(boolean value) implements Option {}
 
     /// An explicit null, which overrides a default: `"backing": null`.
     record Nothing() implements Option {}

@@ -214,10 +214,4 @@ public class OptionReader {
     private static String label(Enum<?> constant) {
         return constant.name().toLowerCase(Locale.ROOT).replace('_', '-');
     }
-
-    /// @deprecated use [#bool]
-    @Deprecated
-    public final boolean truth(String key, boolean otherwise) throws BlockException {
-        return bool(key, otherwise);
-    }
 }

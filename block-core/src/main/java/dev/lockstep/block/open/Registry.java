@@ -53,11 +53,6 @@ public final class Registry {
         return new Registry(more, policy, aliases);
     }
 
-    /// Returns a copy with another parser for file names in images.
-    public Registry with(ImageName.Reader reader) {
-        return with(new NamePolicy(reader, policy.records(), policy.confinement()));
-    }
-
     /// Returns a copy with another policy for file names in images.
     public Registry with(NamePolicy other) {
         return new Registry(openers, other, aliases);

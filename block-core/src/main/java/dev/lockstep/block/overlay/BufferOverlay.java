@@ -486,10 +486,4 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
     private long clusterEnd(long end) {
         return Math.min(size, clusterAfter(end) << clusterBits);
     }
-
-    /// @deprecated use [#setListener]
-    @Deprecated
-    public void tell(Arrival listener) {
-        setListener(listener);
-    }
 }

@@ -92,10 +92,4 @@ public interface BufferStore {
             }
         };
     }
-
-    /// @deprecated use [#inDirectory(Path)]
-    @Deprecated
-    static BufferStore inFolder(Path directory) {
-        return inDirectory(directory);
-    }
 }

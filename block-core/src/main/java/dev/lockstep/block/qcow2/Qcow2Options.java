@@ -3,7 +3,6 @@ package dev.lockstep.block.qcow2;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Budgets;
-import dev.lockstep.block.crypto.AesXts;
 import dev.lockstep.block.crypto.SectorCipher;
 import java.time.Duration;
 import org.jspecify.annotations.Nullable;
@@ -37,14 +36,9 @@ public record Qcow2Options(
         long l2CacheEntryBytes,
         long refcountCacheBytes,
         Duration cacheCleanInterval,
-        @Nullable SectorCipher cipher)
-        implements CipherBridge {
+        @Nullable SectorCipher cipher) {
     /// Marks a size as not specified.
     public static final long UNSPECIFIED = -1;
-
-    /// @deprecated use [#UNSPECIFIED]
-    @Deprecated
-    public static final long UNSAID = UNSPECIFIED;
 
     /// The default options, without discards.
     public static final Qcow2Options DEFAULTS = new Qcow2Options(
@@ -177,43 +171,5 @@ public record Qcow2Options(
 
     private static BlockException invalid(String sentence) {
         return new BlockException(Kind.INVALID, sentence);
-    }
-
-    /// Creates options with an AES-XTS cipher.
-    ///
-    /// @deprecated use the form that takes a [SectorCipher]
-    @Deprecated
-    public Qcow2Options(
-            LazyRefcounts lazyRefcounts,
-            boolean passDiscardRequest,
-            boolean passDiscardSnapshot,
-            boolean passDiscardOther,
-            boolean discardNoUnref,
-            long cacheBytes,
-            long l2CacheBytes,
-            long l2CacheEntryBytes,
-            long refcountCacheBytes,
-            Duration cacheCleanInterval,
-            @Nullable AesXts cipher) {
-        this(
-                lazyRefcounts,
-                passDiscardRequest,
-                passDiscardSnapshot,
-                passDiscardOther,
-                discardNoUnref,
-                cacheBytes,
-                l2CacheBytes,
-                l2CacheEntryBytes,
-                refcountCacheBytes,
-                cacheCleanInterval,
-                cipher == null ? null : cipher.asSectorCipher());
-    }
-
-    /// Returns a copy for an image that is encrypted with AES-XTS.
-    ///
-    /// @deprecated use [#with(SectorCipher)]
-    @Deprecated
-    public Qcow2Options with(AesXts unlocked) {
-        return with(unlocked.asSectorCipher());
     }
 }

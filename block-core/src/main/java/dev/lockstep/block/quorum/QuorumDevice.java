@@ -176,14 +176,10 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
         return io.store.problems();
     }
 
-    /// Adds a child, which should hold the same data. It votes where a comparison has confirmed that.
+    /// Adds a child, which should hold the same data, with a copy of the state beside it. It votes where a comparison
+    /// has confirmed its data.
     ///
     /// @throws BlockException if its size or name is not acceptable
-    public void addChild(QuorumChild child) throws BlockException {
-        add(new OwnedChild(child));
-    }
-
-    /// Adds a child as [#addChild] does, with a copy of the state beside it.
     public void add(ChildSource child) throws BlockException {
         Voter _ = membership.add(child, null);
     }

@@ -183,11 +183,4 @@ public final class RawDevice implements BlockDevice, Resizable, Located {
     private Extent shifted(Extent extent) {
         return new Extent(extent.offset() - start, extent.length(), extent.kind(), extent.depth());
     }
-
-    /// @deprecated use [#spliceReadNow]
-    @Deprecated
-    @Override
-    public boolean lendNow(long offset, int length, PagePipe pipe) throws BlockException {
-        return spliceReadNow(offset, length, pipe);
-    }
 }

@@ -13,7 +13,6 @@ import java.nio.ByteBuffer;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Random;
-import java.util.Set;
 import org.junit.jupiter.api.Test;
 
 /// Requests, repairs and crashes.
@@ -51,9 +50,14 @@ class ChecksumDeviceTest extends ChecksumFixture {
                 }
             }
         }
-        assertEquals(
-                Set.of(BlockState.GOOD),
-                Set.copyOf(device.inspect(image, 0, ByteBuffer.allocate(SIZE)).states()));
+        for (int offset = 0; offset < SIZE; offset += BLOCK_BYTES) {
+            ByteBuffer block = ByteBuffer.wrap(expected, offset, Math.min(BLOCK_BYTES, SIZE - offset))
+                    .slice();
+            assertEquals(BlockCopy.Check.CHECKED, device.evidence().check(offset, block));
+        }
+        ByteBuffer all = ByteBuffer.allocate(SIZE);
+        device.read(0, all);
+        assertEquals(ByteBuffer.wrap(expected), all.flip());
     }
 
     @Test

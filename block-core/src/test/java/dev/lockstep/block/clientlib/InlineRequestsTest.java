@@ -37,7 +37,7 @@ class InlineRequestsTest {
                 getClass().getClassLoader(),
                 new Class<?>[] {LibraryDisk.class},
                 (_, method, given) -> call(method.getName(), given));
-        device = LibraryDevice.open(() -> library, false);
+        device = LibraryDevice.open(() -> library, false, false);
         // A slow-path request lets the device detect that it is otherwise idle and the library is fast.
         await().until(() -> {
             device.write(0, block(1), WriteFlag.NONE);

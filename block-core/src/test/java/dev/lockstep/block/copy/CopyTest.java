@@ -105,11 +105,11 @@ class CopyTest {
     void a_stream_round_trips_unchanged() throws Exception {
         writeRandomData(source);
         ByteArrayOutputStream stream = new ByteArrayOutputStream();
-        new StreamCopy(options()).write(source, SIZE - 5, Channels.newChannel(stream));
+        new StreamCopy(options(), CopyControl.NONE).write(source, SIZE - 5, Channels.newChannel(stream));
         byte[] expected = Arrays.copyOf(DiskModel.read(source, 0, SIZE), SIZE - 5);
         assertArrayEquals(expected, stream.toByteArray());
         CopyOptions options = options();
-        long length = new StreamCopy(options)
+        long length = new StreamCopy(options, CopyControl.NONE)
                 .read(Channels.newChannel(new ByteArrayInputStream(expected)), Sink.of(target, options));
         assertEquals(expected.length, length);
         assertArrayEquals(expected, DiskModel.read(target, 0, expected.length));

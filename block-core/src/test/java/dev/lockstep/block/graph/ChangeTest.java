@@ -1,6 +1,7 @@
 package dev.lockstep.block.graph;
 
 import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertNull;
@@ -27,6 +28,7 @@ import dev.lockstep.block.open.Opened;
 import dev.lockstep.block.open.OptionReader;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.block.open.Registry;
+import dev.lockstep.block.quorum.OwnedChildren;
 import dev.lockstep.block.quorum.QuorumChild;
 import dev.lockstep.block.quorum.QuorumDevice;
 import java.io.RandomAccessFile;
@@ -148,7 +150,7 @@ class ChangeTest {
         assertTrue(reader.readNow(0, ByteBuffer.allocate(1)));
 
         Thread waiting = Thread.startVirtualThread(() -> {
-            try (var _ = graph.drain(disk)) {
+            try (var _ = assertDoesNotThrow(() -> graph.change(Duration.ofMinutes(1), disk))) {
                 assertEquals(0, root.inFlight());
             }
         });
@@ -476,7 +478,7 @@ class ChangeTest {
         try (Change change = graph.change(TIMEOUT, quorum)) {
             if (device.children().size() == 1) {
                 Gate edge = graph.connect(mirror, "the quorum", Access.shared(false));
-                device.addChild(new QuorumChild("children.1", edge));
+                device.add(OwnedChildren.of(new QuorumChild("children.1", edge)));
                 change.addChild(quorum, "children.1", edge);
             } else {
                 device.removeChild("children.1");

@@ -1,6 +1,7 @@
 package dev.lockstep.block.graph;
 
 import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertNotEquals;
@@ -63,9 +64,9 @@ class GraphTest {
 
     @Test
     void draining_a_node_shuts_the_roots_above_it() throws Exception {
-        try (var _ = graph.drain(disk)) {
+        try (var _ = drain(disk)) {
             assertFalse(root.readNow(0, ByteBuffer.allocate(1)));
-            try (var _ = graph.drain(raw)) {
+            try (var _ = drain(raw)) {
                 assertFalse(root.readNow(0, ByteBuffer.allocate(1)));
             }
             assertFalse(root.readNow(0, ByteBuffer.allocate(1)));
@@ -77,10 +78,10 @@ class GraphTest {
     void a_drain_blocks_changes_from_other_threads_but_not_queries() throws Exception {
         AtomicBoolean drained = new AtomicBoolean();
         Thread other;
-        try (var _ = graph.drain(disk)) {
+        try (var _ = drain(disk)) {
             other = Thread.startVirtualThread(() -> {
                 graph.nodes();
-                try (var _ = graph.drain(disk)) {
+                try (var _ = drain(disk)) {
                     drained.set(true);
                 }
             });
@@ -104,10 +105,10 @@ class GraphTest {
                 LockSupport.parkNanos(1);
             }
             for (int round = 0; worker == 0 && round < 300; round++) {
-                graph.replace(disk, filter);
+                replace(disk, filter);
                 assertEquals(filter, graph.target(edge));
                 assertEquals(disk, graph.target(below));
-                graph.replace(filter, disk);
+                replace(filter, disk);
             }
             running.set(false);
         });
@@ -124,7 +125,7 @@ class GraphTest {
         graph.remove(raw);
         graph.remove(disk);
         assertEquals(List.of(), graph.nodes());
-        assertThrows(IllegalArgumentException.class, () -> graph.drain(disk));
+        assertThrows(BlockException.class, () -> graph.change(Duration.ofMinutes(1), disk));
     }
 
     @Test
@@ -152,7 +153,7 @@ class GraphTest {
 
             @Override
             public void serve() {
-                graph.drain(disk).close();
+                drain(disk).close();
             }
         };
         Gate gate = graph.connect(add("selfish", "test", reentrant), false);
@@ -164,6 +165,17 @@ class GraphTest {
             request.run();
         } catch (Exception e) {
             throw new AssertionError(e);
+        }
+    }
+
+    private Change drain(Node node) {
+        return assertDoesNotThrow(() -> graph.change(Duration.ofMinutes(1), node));
+    }
+
+    private void replace(Node before, Node after) throws BlockException {
+        try (Change change = graph.change(Duration.ofMinutes(1), before, after)) {
+            change.replace(before, after);
+            change.commit();
         }
     }
 }

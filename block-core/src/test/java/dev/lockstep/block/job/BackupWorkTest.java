@@ -52,7 +52,7 @@ class BackupWorkTest {
     private BackupWork backup(int layers) throws BlockException {
         LiveOptions options =
                 new LiveOptions(graph, "b", layers, LiveOptions.Requests.DEFAULT, "", Duration.ofMinutes(1));
-        return new BackupWork(options, add("source"), add("target"), false, false, 0);
+        return new BackupWork(options, add("source"), add("target"), JobFixture.BACKUP);
     }
 
     private static @Nullable BlockException run(BackupWork work) {
@@ -97,7 +97,7 @@ class BackupWorkTest {
         graph.add(target);
         var options =
                 new LiveOptions(graph, "j", LiveOptions.ALL, LiveOptions.Requests.DEFAULT, "", Duration.ofMinutes(1));
-        BackupWork backup = new BackupWork(options, source, target, false, false, 0);
+        BackupWork backup = new BackupWork(options, source, target, JobFixture.BACKUP);
         try (Change change =
                 graph.change(options.drainTimeout(), backup.touched().toArray(Node[]::new))) {
             backup.begin(change);
@@ -150,7 +150,7 @@ class BackupWorkTest {
         Gate guest = graph.connect(source, false);
         LiveOptions options =
                 new LiveOptions(graph, "b", LiveOptions.ALL, LiveOptions.Requests.DEFAULT, "", Duration.ofMinutes(1));
-        BackupWork work = new BackupWork(options, source, target, false, false, 0);
+        BackupWork work = new BackupWork(options, source, target, JobFixture.BACKUP);
         ClusterBitmap dirty = new ClusterBitmap(8);
         dirty.set(1);
         dirty.set(5);

@@ -139,7 +139,7 @@ class BusyDiskTest {
     @RepeatedTest(2)
     void a_backup_contains_no_write_made_after_its_start() throws Exception {
         byte[] before = expected.clone();
-        BackupWork work = new BackupWork(options(), disk, copy, false, false, 0);
+        BackupWork work = new BackupWork(options(), disk, copy, JobFixture.BACKUP);
         try (Change change = graph.change(TIMEOUT, work.touched().toArray(Node[]::new))) {
             work.begin(change);
             change.commit();

@@ -28,6 +28,8 @@ import org.junit.jupiter.api.BeforeEach;
 
 /// A graph with a source, a target and a guest, on which a test starts one block job.
 abstract class JobFixture {
+    static final BackupWork.Settings BACKUP =
+            new BackupWork.Settings(false, false, 0, LiveOptions.GUEST_TIMEOUT, false);
     static final int UNIT = 64 << 10;
     static final int SIZE = 6 * UNIT;
     static final Duration AWAIT_TIMEOUT = Duration.ofMinutes(1);
@@ -83,7 +85,7 @@ abstract class JobFixture {
             case BACKUP -> {
                 copy = node("copy", target, Map.of());
                 guest = graph.connect(disk, "guest", Access.shared(false));
-                BackupWork backup = new BackupWork(options, disk, copy, false, false, 0);
+                BackupWork backup = new BackupWork(options, disk, copy, BACKUP);
                 try (Change change =
                         graph.change(AWAIT_TIMEOUT, backup.touched().toArray(Node[]::new))) {
                     backup.begin(change);

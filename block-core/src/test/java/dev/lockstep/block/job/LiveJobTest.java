@@ -195,7 +195,7 @@ class LiveJobTest extends JobFixture {
         disk = node("disk", source, Map.of());
         copy = node("copy", new FailsOnClose(target), Map.of());
         graph.leaveToUsers(copy);
-        BackupWork work = new BackupWork(options(), disk, copy, false, false, 0);
+        BackupWork work = new BackupWork(options(), disk, copy, JobFixture.BACKUP);
         List<Boolean> reports = new CopyOnWriteArrayList<>();
         work.copyOnly(new ClusterBitmap(SIZE / UNIT), UNIT);
         work.setListener(reports::add);

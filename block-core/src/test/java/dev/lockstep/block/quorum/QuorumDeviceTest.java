@@ -317,7 +317,7 @@ class QuorumDeviceTest extends BlockDeviceContract {
         MemoryDevice copy = new MemoryDevice(SIZE);
         copy.write(0, ByteBuffer.wrap(new byte[] {1}), WriteFlag.NONE);
         gate.drain();
-        device.addChild(new QuorumChild("child2", new Gate(copy)));
+        device.add(new OwnedChild(new QuorumChild("child2", new Gate(copy))));
         device.removeChild("child0");
         gate.open();
         gate.write(0, ByteBuffer.wrap(new byte[] {2}), WriteFlag.NONE);
@@ -325,9 +325,9 @@ class QuorumDeviceTest extends BlockDeviceContract {
         assertEquals(2, DiskModel.read(copy, 0, 1)[0]);
         assertKind(Kind.INVALID, () -> device.removeChild("child0"));
         QuorumChild twin = new QuorumChild("child1", new Gate(copy));
-        assertKind(Kind.INVALID, () -> device.addChild(twin));
+        assertKind(Kind.INVALID, () -> device.add(new OwnedChild(twin)));
         QuorumChild small = new QuorumChild("small", new Gate(new MemoryDevice(512)));
-        assertKind(Kind.INVALID, () -> device.addChild(small));
+        assertKind(Kind.INVALID, () -> device.add(new OwnedChild(small)));
         assertKind(Kind.INVALID, () -> quorum(QuorumOptions.voting(3), 2, SIZE));
         assertKind(Kind.INVALID, () -> quorum(QuorumOptions.voting(0), 1, SIZE));
     }

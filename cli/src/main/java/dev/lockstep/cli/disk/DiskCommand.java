@@ -114,7 +114,6 @@ public final class DiskCommand extends CommandGroup {
 
         @Override
         void addArguments(ObjectNode request) {
-            // The server of an earlier release rejects the argument.
             if (shallow) {
                 request.put("shallow", true);
             }

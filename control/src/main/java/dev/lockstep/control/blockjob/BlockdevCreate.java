@@ -240,7 +240,7 @@ public final class BlockdevCreate {
                 throw new QmpException("Preallocation mode not supported for vdi");
             }
             return options.without("preallocation")
-                    .with("static", Option.Bool.of(preallocation == Preallocation.METADATA));
+                    .with("static", new Option.Bool(preallocation == Preallocation.METADATA));
         }
 
         /// The options that create and open a GlusterFS file or an RBD image.

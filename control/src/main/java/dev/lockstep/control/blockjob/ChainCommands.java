@@ -426,7 +426,7 @@ public final class ChainCommands {
         try (Change change = graph.change(Drain.TIMEOUT, order)) {
             for (Node node : order) {
                 Options before = nodes.presentAlone(node);
-                Options after = before.without("auto-read-only").with("read-only", Option.Bool.of(readOnly));
+                Options after = before.without("auto-read-only").with("read-only", new Option.Bool(readOnly));
                 NodeCommands.checkFile(
                         ScopedValue.where(ClientWrites.REOPEN_TIMEOUT, Drain.TIMEOUT)
                                 .call(() -> nodes.reopen(change, node, before, after)),

@@ -76,7 +76,7 @@ public record Command<A extends Record>(String name, String summary, Class<A> ar
     public void register(QmpServer server) {
         ArgumentRecord<A> record = ArgumentRecord.of(arguments);
         server.register(
-                new CommandType(name, summary, structure()), (given, caller) -> run(record.read(given.json()), caller));
+                new CommandType(name, summary, structure()), (given, caller) -> run(record.read(given), caller));
     }
 
     /// Validates the arguments and runs the command.

@@ -338,7 +338,7 @@ public final class NodeCommands {
     /// Fails if the options ask for a writable node but its file is read-only.
     public static void checkFile(Node node, Options asked) throws BlockException {
         Gate file = node.children().get("file");
-        if (Option.Bool.of(false).equals(asked.find("read-only"))
+        if (new Option.Bool(false).equals(asked.find("read-only"))
                 && file != null
                 && file.capabilities().readOnly()) {
             throw new BlockException(
@@ -360,7 +360,7 @@ public final class NodeCommands {
     private Change.Opening rollback(Node node, Options before) {
         boolean inherits =
                 before.find("read-only") == null && node.device().capabilities().readOnly();
-        return () -> openNodes(inherits ? before.with("read-only", Option.Bool.of(true)) : before);
+        return () -> openNodes(inherits ? before.with("read-only", new Option.Bool(true)) : before);
     }
 
     /// Reopening closes the node first, and a socket that was passed in cannot be connected again.
@@ -400,7 +400,7 @@ public final class NodeCommands {
     public void reopenReadOnly(Node image) {
         try {
             Options before = presentAlone(image);
-            Options after = before.without("auto-read-only").with("read-only", Option.Bool.of(true));
+            Options after = before.without("auto-read-only").with("read-only", new Option.Bool(true));
             try (Change change = graph.change(Drain.TIMEOUT, image)) {
                 Node _ = reopen(change, image, before, after);
                 change.commit();

@@ -256,7 +256,7 @@ public final class StartNodes {
 
     /// Whether a Boolean option is on, as JSON or as text.
     public static boolean isOn(Options tree, String key) {
-        return Option.Bool.of(true).equals(tree.find(key))
+        return new Option.Bool(true).equals(tree.find(key))
                 || ImagePlace.text(tree, key).matches("on|yes|true");
     }
 }

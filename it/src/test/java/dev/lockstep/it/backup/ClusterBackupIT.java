@@ -34,8 +34,6 @@ import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.nbd.client.RemoteOptions;
 import java.io.IOException;
-import java.net.InetAddress;
-import java.net.InetSocketAddress;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.Base64;
@@ -166,8 +164,7 @@ class ClusterBackupIT {
     }
 
     private static void awaitVerificationMetrics(Queries monitor) throws IOException {
-        try (MetricsServer http =
-                new MetricsServer(new InetSocketAddress(InetAddress.getLoopbackAddress(), 0), monitor)) {
+        try (MetricsServer http = new MetricsServer(new Address.Tcp("127.0.0.1", 0), monitor, false)) {
             String url = "http://127.0.0.1:%d/metrics".formatted(http.address().getPort());
             await().atMost(Lockstep.RUN_LIMIT).untilAsserted(() -> {
                 String metrics = Peer.run("curl", "-fsS", "--noproxy", "*", url)

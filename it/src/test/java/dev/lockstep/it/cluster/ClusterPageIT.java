@@ -16,12 +16,11 @@ import dev.lockstep.it.Tool;
 import dev.lockstep.it.volume.VerifyPass;
 import dev.lockstep.metrics.MetricsServer;
 import dev.lockstep.metrics.Queries;
+import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpServer;
 import java.io.IOException;
-import java.net.InetAddress;
-import java.net.InetSocketAddress;
 import java.nio.ByteBuffer;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -95,7 +94,7 @@ class ClusterPageIT {
     }
 
     private static MetricsServer serve(Queries monitor) throws IOException {
-        return new MetricsServer(new InetSocketAddress(InetAddress.getLoopbackAddress(), 0), monitor);
+        return new MetricsServer(new Address.Tcp("127.0.0.1", 0), monitor, false);
     }
 
     private static String url(MetricsServer server) {

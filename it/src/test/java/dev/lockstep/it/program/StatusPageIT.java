@@ -8,10 +8,9 @@ import dev.lockstep.image.KeyValues;
 import dev.lockstep.it.Browser;
 import dev.lockstep.it.Peer;
 import dev.lockstep.metrics.MetricsServer;
+import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpServer;
-import java.net.InetAddress;
-import java.net.InetSocketAddress;
 import java.nio.file.Path;
 import java.time.InstantSource;
 import java.util.List;
@@ -31,8 +30,7 @@ class StatusPageIT {
     void a_daemon_shows_its_graph_jobs_and_events_and_names_stay_text() throws Exception {
         try (QmpServer monitor = new QmpServer(new QmpServer.Version(0, 0, 0), InstantSource.system());
                 Daemon daemon = new Daemon(monitor);
-                MetricsServer http = new MetricsServer(
-                        new InetSocketAddress(InetAddress.getLoopbackAddress(), 0), monitor::execute)) {
+                MetricsServer http = new MetricsServer(new Address.Tcp("127.0.0.1", 0), monitor::execute, false)) {
             daemon.execute("blockdev-add", KeyValues.parse("driver=raw,node-name=web,file.driver=null-co"));
             daemon.execute("blockdev-add", KeyValues.parse("driver=null-co,node-name=copy"));
             daemon.serve(KeyValues.parse("addr.type=unix,addr.path=" + directory.resolve("nbd")));

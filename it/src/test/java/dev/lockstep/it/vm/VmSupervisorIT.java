@@ -23,8 +23,6 @@ import dev.lockstep.qmp.QmpClient;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.io.InputStream;
-import java.net.InetAddress;
-import java.net.InetSocketAddress;
 import java.net.URI;
 import java.net.UnixDomainSocketAddress;
 import java.nio.ByteBuffer;
@@ -281,8 +279,7 @@ class VmSupervisorIT {
                         .anyMatch(it -> it.name().equals("VM_STATE_CHANGED")
                                 && it.data().path("to").asString().equals("protected")));
 
-        try (MetricsServer server = new MetricsServer(
-                        new InetSocketAddress(InetAddress.getLoopbackAddress(), 0), primary.node()::execute);
+        try (MetricsServer server = new MetricsServer(new Address.Tcp("127.0.0.1", 0), primary.node()::execute, false);
                 InputStream body = URI.create("http://127.0.0.1:%d/metrics"
                                 .formatted(server.address().getPort()))
                         .toURL()

@@ -21,8 +21,8 @@ import org.jspecify.annotations.Nullable;
 /// A request is settled once, by its reply or by the end of the connection. The waiter is woken when the request is
 /// settled and neither the reader nor the writer holds its buffer.
 final class ClientRequest implements Pending {
-    /// A pseudo-command for bytes that are sent unchanged. It does not exist on the wire.
-    static final int RAW = -1;
+    /// A pseudo-command that sends no bytes, and succeeds if the connection works.
+    static final int NOTHING = -1;
 
     /// The bits of [#state]: which threads hold the buffer, and the request's progress.
     static final int HELD_BY_WRITER = 1;
@@ -101,7 +101,7 @@ final class ClientRequest implements Pending {
 
     /// Whether its payload is sent.
     boolean sendsPayload() {
-        return isWrite(command) || command == RAW || (flags & NbdProtocol.CMD_FLAG_PAYLOAD_LEN) != 0;
+        return isWrite(command) || command == NOTHING || (flags & NbdProtocol.CMD_FLAG_PAYLOAD_LEN) != 0;
     }
 
     /// Returns the length field of the header: the payload's length if the payload carries the range's length,
@@ -119,7 +119,7 @@ final class ClientRequest implements Pending {
 
     /// Whether a reply follows.
     boolean expectsReply() {
-        return command != RAW && command != NbdProtocol.CMD_DISC;
+        return command != NOTHING && command != NbdProtocol.CMD_DISC;
     }
 
     /// Marks the request as sent, and retains its buffer until [#release].
@@ -245,27 +245,13 @@ final class ClientRequest implements Pending {
         }
     }
 
-    @Override
-    public boolean succeedsWithin(long nanos) {
-        long deadline = System.nanoTime() + nanos;
-        waiterReads = connection.replies().mayCallerRead();
-        waiter = Thread.currentThread();
-        for (long left = nanos; left > 0 && !isDone(); left = deadline - System.nanoTime()) {
-            if (!connection.replies().readFor(this, left)) {
-                LockSupport.parkNanos(this, left);
-            }
-        }
-        Outcome how = outcome.get();
-        return isDone() && how != null && how.kind() == null;
-    }
-
     /// An interrupt does not end the wait, because the buffer is still in use. The interrupt stays pending.
     private void park(boolean reads) {
         waiterReads = reads;
         waiter = Thread.currentThread();
         boolean interrupted = false;
         while (!isDone()) {
-            if (!connection.replies().readFor(this, ReplyReader.FOREVER)) {
+            if (!connection.replies().readFor(this)) {
                 LockSupport.park(this);
                 interrupted |= Thread.interrupted();
             }

@@ -66,14 +66,5 @@ final class FlushTracker {
             }
             onSuccess.run();
         }
-
-        @Override
-        public boolean succeedsWithin(long nanos) {
-            boolean succeeded = request.succeedsWithin(nanos);
-            if (succeeded) {
-                onSuccess.run();
-            }
-            return succeeded;
-        }
     }
 }

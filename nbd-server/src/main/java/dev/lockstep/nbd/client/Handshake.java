@@ -59,13 +59,13 @@ final class Handshake {
     ///
     /// @throws BlockException if the server rejects the export
     /// @throws ProtocolException if the server violates the protocol
-    static RemoteExport enter(Dialogue dialogue, RemoteOptions options, boolean requestsSite) throws IOException {
+    static RemoteExport enter(Dialogue dialogue, RemoteOptions options) throws IOException {
         HeaderStyle headers = dialogue.agreeOnHeaders(options.headers());
         Handshake handshake = new Handshake(dialogue, headers, options.export());
         if (headers != HeaderStyle.SIMPLE) {
             handshake.chooseContexts(options.contexts());
         }
-        return handshake.entered(requestsSite ? ITEMS_WITH_SITE : ITEMS);
+        return handshake.entered(ITEMS_WITH_SITE);
     }
 
     /// Queries an export and stays in the handshake. The result lists all contexts of the export, without IDs.

@@ -28,13 +28,6 @@ final class Incoming {
         this.export = export;
     }
 
-    /// Waits briefly for the next reply to begin.
-    ///
-    /// @return whether it has begun
-    boolean beginsWithin(long nanos) throws IOException {
-        return input.hasWithin(nanos, NbdProtocol.SIMPLE_REPLY_BYTES);
-    }
-
     /// Handles one reply or one chunk of it.
     void readReply() throws IOException {
         int magic = input.need(NbdProtocol.SIMPLE_REPLY_BYTES).getInt();

@@ -3,9 +3,6 @@ package dev.lockstep.nbd.client;
 import dev.lockstep.nbd.KeepAlive;
 import dev.lockstep.nbd.tls.TlsChannel;
 import java.io.IOException;
-import java.net.InetSocketAddress;
-import java.net.Socket;
-import java.net.SocketTimeoutException;
 import java.nio.ByteBuffer;
 import java.nio.channels.ByteChannel;
 import java.nio.channels.GatheringByteChannel;
@@ -24,14 +21,6 @@ interface Link extends ByteChannel, GatheringByteChannel {
     default long write(ByteBuffer[] sources) throws IOException {
         return write(sources, 0, sources.length);
     }
-
-    /// Whether [#readWithin] may be called.
-    boolean hasTimeouts();
-
-    /// Reads with a short timeout.
-    ///
-    /// @return the number of bytes; 0 if none arrived
-    int readWithin(long nanos, ByteBuffer target) throws IOException;
 
     /// Returns the underlying socket.
     SocketChannel socket();
@@ -72,16 +61,6 @@ interface Link extends ByteChannel, GatheringByteChannel {
         }
 
         @Override
-        public boolean hasTimeouts() {
-            return below.hasTimeouts();
-        }
-
-        @Override
-        public int readWithin(long nanos, ByteBuffer target) throws IOException {
-            return tls.readOnce(target, received -> below.readWithin(nanos, received));
-        }
-
-        @Override
         public int write(ByteBuffer source) throws IOException {
             return tls.write(source);
         }
@@ -109,9 +88,6 @@ interface Link extends ByteChannel, GatheringByteChannel {
 
     /// A link without TLS.
     record Plain(SocketChannel socket) implements Link {
-        /// The most that [#readWithin] reads: a few replies to writes.
-        private static final int TIMED_READ_BYTES = 256;
-
         @Override
         public boolean isEncrypted() {
             return false;
@@ -120,30 +96,6 @@ interface Link extends ByteChannel, GatheringByteChannel {
         @Override
         public int read(ByteBuffer target) throws IOException {
             return socket.read(target);
-        }
-
-        /// Only the stream of a TCP socket supports a timeout, which is in milliseconds.
-        @Override
-        public boolean hasTimeouts() {
-            try {
-                return socket.getRemoteAddress() instanceof InetSocketAddress;
-            } catch (IOException _) {
-                return false;
-            }
-        }
-
-        @Override
-        public int readWithin(long nanos, ByteBuffer target) throws IOException {
-            Socket timed = socket.socket();
-            timed.setSoTimeout(Math.clamp(nanos / 1_000_000, 1, Integer.MAX_VALUE));
-            byte[] bytes = new byte[Math.min(target.remaining(), TIMED_READ_BYTES)];
-            try {
-                int count = timed.getInputStream().read(bytes);
-                target.put(bytes, 0, Math.max(count, 0));
-                return count;
-            } catch (SocketTimeoutException _) {
-                return 0;
-            }
         }
 
         @Override

@@ -16,18 +16,15 @@ import java.net.SocketTimeoutException;
 import java.nio.ByteBuffer;
 import java.nio.channels.ClosedChannelException;
 import java.time.Duration;
-import java.util.List;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
 /// One connection to an export in the transmission phase. Replies may arrive in any order.
 ///
-/// A strict connection rejects requests that the server did not advertise. A lenient one sends anything, for
-/// testing servers. This class has no clock; [RemoteDevice] enforces deadlines.
+/// It rejects requests that the server did not advertise. It has no clock; [RemoteDevice] enforces deadlines.
 public final class NbdConnection implements AutoCloseable {
     private final RemoteOptions options;
-    private final boolean strict;
     private final Link link;
     private final Consumer<BlockException> onLoss;
     private final RemoteExport export;
@@ -47,13 +44,8 @@ public final class NbdConnection implements AutoCloseable {
     private int ticksOfOldest;
 
     private NbdConnection(
-            RemoteOptions options,
-            boolean strict,
-            Dialogue dialogue,
-            RemoteExport export,
-            Consumer<BlockException> onLoss) {
+            RemoteOptions options, Dialogue dialogue, RemoteExport export, Consumer<BlockException> onLoss) {
         this.options = options;
-        this.strict = strict;
         this.link = dialogue.link();
         this.onLoss = onLoss;
         this.export = export;
@@ -62,7 +54,7 @@ public final class NbdConnection implements AutoCloseable {
         this.inFlight = new InFlight(options.maxInFlight());
         this.outgoing = new Outgoing(this, link, export.headers());
         Incoming incoming = new Incoming(inFlight, dialogue.input(), export);
-        this.replies = new ReplyReader(this, incoming, inFlight, options.waitersRead(), link.hasTimeouts());
+        this.replies = new ReplyReader(this, incoming, inFlight, options.waitersRead());
     }
 
     /// The system's error messages for an unreachable host, which the JDK reports only as text.
@@ -71,37 +63,15 @@ public final class NbdConnection implements AutoCloseable {
     /// The time limit for sending DISC.
     static final Duration DISCONNECT_TIMEOUT = Duration.ofSeconds(5);
 
-    /// Connects and negotiates. `options.connections()` and `requestDeadline()` are not used.
+    /// Connects and negotiates within the given deadline (see [Connecting#within]), and requests the image's site.
     ///
     /// @param onLoss called once, on any thread, when the connection ends other than by close or abort; it must not
     ///     block
-    /// @throws BlockException if connecting fails or exceeds the deadline
-    public static NbdConnection connect(RemoteOptions options, Consumer<BlockException> onLoss) throws BlockException {
-        return connect(options, options.timeouts().handshakeDeadline(), true, false, onLoss);
-    }
-
-    /// Connects a device within the given deadline (see [Connecting#within]), and requests the image's site.
     static NbdConnection connect(RemoteOptions options, Duration deadline, Consumer<BlockException> onLoss)
             throws BlockException {
-        return connect(options, deadline, true, true, onLoss);
-    }
-
-    /// Connects without request validation: [#start] sends whatever it is given.
-    public static NbdConnection connectLenient(RemoteOptions options, Consumer<BlockException> onLoss)
-            throws BlockException {
-        return connect(options, options.timeouts().handshakeDeadline(), false, false, onLoss);
-    }
-
-    private static NbdConnection connect(
-            RemoteOptions options,
-            Duration deadline,
-            boolean strict,
-            boolean requestsSite,
-            Consumer<BlockException> onLoss)
-            throws BlockException {
         NbdConnection connection = Connecting.within(options, deadline, dialogue -> {
-            RemoteExport export = Handshake.enter(dialogue, options, requestsSite);
-            return new NbdConnection(options, strict, dialogue, export, onLoss);
+            RemoteExport export = Handshake.enter(dialogue, options);
+            return new NbdConnection(options, dialogue, export, onLoss);
         });
         connection.replies.start();
         return connection;
@@ -109,7 +79,7 @@ public final class NbdConnection implements AutoCloseable {
 
     /// A connection whose handshake is done.
     static NbdConnection over(RemoteOptions options, Dialogue dialogue, RemoteExport export) {
-        NbdConnection connection = new NbdConnection(options, true, dialogue, export, _ -> {});
+        NbdConnection connection = new NbdConnection(options, dialogue, export, _ -> {});
         connection.replies.start();
         return connection;
     }
@@ -117,11 +87,6 @@ public final class NbdConnection implements AutoCloseable {
     /// Returns the export as the server described it.
     public RemoteExport export() {
         return export;
-    }
-
-    /// Returns the number of requests in flight.
-    public int inFlight() {
-        return inFlight.count();
     }
 
     /// Whether the connection is encrypted.
@@ -169,25 +134,9 @@ public final class NbdConnection implements AutoCloseable {
         return startRequest(command, flags, offset, length, payload);
     }
 
-    /// Sends arbitrary bytes between requests, on a lenient connection only. The result settles when they are
-    /// written.
-    public Pending sendRaw(ByteBuffer bytes) {
-        return startRequest(ClientRequest.RAW, 0, 0, bytes.remaining(), bytes);
-    }
-
     /// Succeeds if the connection works and sends nothing.
     ClientRequest startNothing() {
-        return startRequest(ClientRequest.RAW, 0, 0, 0, ByteBuffer.allocate(0));
-    }
-
-    /// Queries a metadata context for a range. The result may end before the range does.
-    ///
-    /// @param context the name of a negotiated context
-    public List<StatusExtent> status(String context, long offset, long length) throws BlockException {
-        checkContext(context);
-        ClientRequest request = startStatus(context, offset, length);
-        request.await();
-        return request.statusesOf(context);
+        return startRequest(ClientRequest.NOTHING, 0, 0, 0, ByteBuffer.allocate(0));
     }
 
     void checkContext(String context) throws BlockException {
@@ -198,7 +147,7 @@ public final class NbdConnection implements AutoCloseable {
         }
     }
 
-    /// Starts a [#status] query of a negotiated context.
+    /// Queries a negotiated metadata context for a range. The result may end before the range does.
     ClientRequest startStatus(String context, long offset, long length) {
         Integer id = export.contextId(context);
         int flags = ExtentLimit.isFirstOnly() ? NbdProtocol.CMD_FLAG_REQ_ONE : 0;
@@ -214,7 +163,7 @@ public final class NbdConnection implements AutoCloseable {
     }
 
     ClientRequest startRequest(int command, int flags, long offset, long length, @Nullable ByteBuffer payload) {
-        String refusal = strict ? export.refusal(command, flags, offset, length) : null;
+        String refusal = export.refusal(command, flags, offset, length);
         ClientRequest request = newRequest(command, flags, offset, length, payload);
         if (refusal != null) {
             request.fail(Kind.INVALID, refusal, null);
@@ -244,7 +193,7 @@ public final class NbdConnection implements AutoCloseable {
     }
 
     private ClientRequest newRequest(int command, int flags, long offset, long length, @Nullable ByteBuffer payload) {
-        boolean announced = strict && ClientRequest.isWrite(command) && export.headers() == HeaderStyle.EXTENDED;
+        boolean announced = ClientRequest.isWrite(command) && export.headers() == HeaderStyle.EXTENDED;
         ClientRequest request = new ClientRequest(
                 this,
                 command,

@@ -94,7 +94,7 @@ final class Outgoing {
             return;
         }
         try {
-            if (request.command != ClientRequest.RAW) {
+            if (request.command != ClientRequest.NOTHING) {
                 appendHeader(request);
             }
             if (request.sendsPayload()) {

@@ -419,11 +419,6 @@ public final class RemoteDevice implements Startable, Abortable, ExportClient, I
         return connections.reconnects();
     }
 
-    /// Returns the name of the export; empty for the default one.
-    public String exportName() {
-        return connections.pick().export().name();
-    }
-
     @Override
     public @Nullable BlockException disconnection() {
         BlockException failure = connections.failure();

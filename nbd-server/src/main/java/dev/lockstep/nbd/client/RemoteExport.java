@@ -121,8 +121,8 @@ public record RemoteExport(
     /// Returns why a request is invalid for this export, or null if it is valid.
     @Nullable
     String refusal(int command, int requestFlags, long offset, long length) {
-        if (command == ClientRequest.RAW) {
-            return length == 0 ? null : "a strict connection can only send valid requests";
+        if (command == ClientRequest.NOTHING) {
+            return null;
         }
         if (!knows(command)) {
             return "the server does not offer this command";

@@ -19,12 +19,11 @@ import org.jspecify.annotations.Nullable;
 /// @param headers the newest header style to request
 /// @param contexts the metadata contexts to request in addition to `base:allocation`
 /// @param allocation the context that supplies extents: one of `contexts`, or `base:allocation`
-/// @param patience the timeouts in their deprecated form; use [#timeouts] and [#withTimeouts]
+/// @param timeouts for connecting, requests and reconnects
 /// @param waitersRead whether a platform thread that awaits a reply reads it from the socket itself, which avoids a
 ///     wake-up. Such a thread must not be interrupted, because that closes the socket
 /// @param tls the TLS settings, or null without TLS
 /// @param dialer opens the connections
-@SuppressWarnings("deprecation") // The components are those of the released record.
 public record RemoteOptions(
         NbdUri uri,
         int connections,
@@ -32,7 +31,7 @@ public record RemoteOptions(
         HeaderStyle headers,
         List<String> contexts,
         String allocation,
-        Patience patience,
+        Timeouts timeouts,
         boolean waitersRead,
         @Nullable ClientTls tls,
         Dialer dialer) {
@@ -65,7 +64,7 @@ public record RemoteOptions(
                 HeaderStyle.EXTENDED,
                 List.of(),
                 NbdProtocol.META_BASE_ALLOCATION,
-                Patience.DEFAULT,
+                Timeouts.DEFAULT,
                 false,
                 uri.tls() == null ? null : ClientTls.of(uri.tls()),
                 Dialer.DEFAULT);
@@ -74,92 +73,70 @@ public record RemoteOptions(
     /// Returns a copy with the given number of connections.
     public RemoteOptions withConnections(int count) {
         return new RemoteOptions(
-                uri, count, maxInFlight, headers, contexts, allocation, patience, waitersRead, tls, dialer);
+                uri, count, maxInFlight, headers, contexts, allocation, timeouts, waitersRead, tls, dialer);
     }
 
     /// Returns a copy with the given limit on requests in flight.
     public RemoteOptions withMaxInFlight(int count) {
         return new RemoteOptions(
-                uri, connections, count, headers, contexts, allocation, patience, waitersRead, tls, dialer);
+                uri, connections, count, headers, contexts, allocation, timeouts, waitersRead, tls, dialer);
     }
 
     /// Returns a copy that requests headers no newer than `newest`.
     public RemoteOptions withHeaders(HeaderStyle newest) {
         return new RemoteOptions(
-                uri, connections, maxInFlight, newest, contexts, allocation, patience, waitersRead, tls, dialer);
+                uri, connections, maxInFlight, newest, contexts, allocation, timeouts, waitersRead, tls, dialer);
     }
 
     /// Returns a copy that requests the given metadata contexts.
     public RemoteOptions withContexts(List<String> names) {
         return new RemoteOptions(
-                uri, connections, maxInFlight, headers, names, allocation, patience, waitersRead, tls, dialer);
+                uri, connections, maxInFlight, headers, names, allocation, timeouts, waitersRead, tls, dialer);
     }
 
     /// Returns a copy that takes [RemoteDevice#extents] from the given context.
     public RemoteOptions withAllocation(String name) {
         return new RemoteOptions(
-                uri, connections, maxInFlight, headers, List.of(name), name, patience, waitersRead, tls, dialer);
-    }
-
-    /// Returns the timeouts.
-    public Timeouts timeouts() {
-        return patience.toTimeouts();
+                uri, connections, maxInFlight, headers, List.of(name), name, timeouts, waitersRead, tls, dialer);
     }
 
     /// Returns a copy with the given timeouts.
-    public RemoteOptions withTimeouts(Timeouts timeouts) {
+    public RemoteOptions withTimeouts(Timeouts limits) {
         return new RemoteOptions(
-                uri,
-                connections,
-                maxInFlight,
-                headers,
-                contexts,
-                allocation,
-                Patience.of(timeouts),
-                waitersRead,
-                tls,
-                dialer);
-    }
-
-    /// Returns a copy with the given timeouts.
-    ///
-    /// @deprecated use [#withTimeouts]
-    @Deprecated
-    public RemoteOptions withPatience(Patience timeouts) {
-        return withTimeouts(timeouts.toTimeouts());
+                uri, connections, maxInFlight, headers, contexts, allocation, limits, waitersRead, tls, dialer);
     }
 
     /// Returns a copy with the given TLS settings, or without TLS for null. This overrides the URI.
     public RemoteOptions withTls(@Nullable ClientTls how) {
         return new RemoteOptions(
-                uri, connections, maxInFlight, headers, contexts, allocation, patience, waitersRead, how, dialer);
+                uri, connections, maxInFlight, headers, contexts, allocation, timeouts, waitersRead, how, dialer);
     }
 
     /// Returns a copy with the given dialer.
     public RemoteOptions withDialer(Dialer how) {
         return new RemoteOptions(
-                uri, connections, maxInFlight, headers, contexts, allocation, patience, waitersRead, tls, how);
+                uri, connections, maxInFlight, headers, contexts, allocation, timeouts, waitersRead, tls, how);
     }
 
     /// Returns a copy with [#waitersRead] enabled. The caller's platform threads must not be interrupted.
     public RemoteOptions withWaitersRead() {
         return new RemoteOptions(
-                uri, connections, maxInFlight, headers, contexts, allocation, patience, true, tls, dialer);
+                uri, connections, maxInFlight, headers, contexts, allocation, timeouts, true, tls, dialer);
     }
 
     /// Returns a copy with the given connect and request deadlines.
     public RemoteOptions withDeadlines(Duration connect, Duration request) {
-        return withTimeouts(new Timeouts(connect, request, patience.openTimeout(), patience.reconnectDelay()));
+        return withTimeouts(new Timeouts(connect, request, timeouts.openTimeout(), timeouts.reconnectDelay()));
     }
 
     /// Returns a copy with the given [Timeouts#openTimeout].
     public RemoteOptions withOpenTimeout(Duration timeout) {
-        return withTimeouts(new Timeouts(connectDeadline(), requestDeadline(), timeout, patience.reconnectDelay()));
+        return withTimeouts(new Timeouts(connectDeadline(), requestDeadline(), timeout, timeouts.reconnectDelay()));
     }
 
     /// Returns a copy with the given [Timeouts#reconnectDelay].
     public RemoteOptions withReconnectDelay(Duration delay) {
-        return withTimeouts(new Timeouts(connectDeadline(), requestDeadline(), patience.openTimeout(), delay));
+        return withTimeouts(new Timeouts(connectDeadline(), requestDeadline(), timeouts.openTimeout(), delay));
     }
 
     /// Where the server listens.
@@ -174,34 +151,17 @@ public record RemoteOptions(
 
     /// See [Timeouts#connectDeadline].
     public Duration connectDeadline() {
-        return patience.connectDeadline();
+        return timeouts.connectDeadline();
     }
 
     /// See [Timeouts#requestDeadline].
     public Duration requestDeadline() {
-        return patience.requestDeadline();
+        return timeouts.requestDeadline();
     }
 
     private static void check(String name, int value, int max) {
         if (value < 1 || value > max) {
             throw new IllegalArgumentException("%s is %d, not between 1 and %d".formatted(name, value, max));
         }
-    }
-
-    /// Creates options with the default dialer.
-    ///
-    /// @deprecated use [#of] and the `with` methods
-    @Deprecated
-    public RemoteOptions(
-            NbdUri uri,
-            int connections,
-            int maxInFlight,
-            HeaderStyle headers,
-            List<String> contexts,
-            String allocation,
-            Patience patience,
-            boolean waitersRead,
-            @Nullable ClientTls tls) {
-        this(uri, connections, maxInFlight, headers, contexts, allocation, patience, waitersRead, tls, Dialer.DEFAULT);
     }
 }

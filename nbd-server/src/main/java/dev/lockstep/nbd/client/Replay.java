@@ -52,11 +52,6 @@ final class Replay implements Pending {
     }
 
     @Override
-    public boolean succeedsWithin(long nanos) {
-        return request.succeedsWithin(nanos);
-    }
-
-    @Override
     public void await() throws BlockException {
         for (int attempts = 1; ; attempts++) {
             try {

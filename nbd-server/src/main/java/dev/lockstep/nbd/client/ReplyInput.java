@@ -47,27 +47,6 @@ final class ReplyInput {
         return buffer;
     }
 
-    /// Waits briefly until `bytes` bytes are buffered.
-    ///
-    /// @return whether they are
-    boolean hasWithin(long nanos, int bytes) throws IOException {
-        long deadline = System.nanoTime() + nanos;
-        while (buffer.remaining() < bytes) {
-            buffer.compact();
-            int count;
-            try {
-                count = link.readWithin(deadline - System.nanoTime(), buffer);
-            } finally {
-                buffer.flip();
-            }
-            if (count == 0) {
-                return false;
-            }
-            requireMore(count);
-        }
-        return true;
-    }
-
     /// Fills the target's remaining bytes.
     void readInto(ByteBuffer target) throws IOException {
         straight = target.isDirect() && target.remaining() >= STRAIGHT_BYTES_MIN;
@@ -112,11 +91,7 @@ final class ReplyInput {
     }
 
     private void read(ByteBuffer target) throws IOException {
-        requireMore(link.read(target));
-    }
-
-    private static void requireMore(int count) throws EOFException {
-        if (count < 0) {
+        if (link.read(target) < 0) {
             throw new EOFException("the server closed the connection");
         }
     }

@@ -24,16 +24,10 @@ final class ReplyReader {
     /// threads than the requests do.
     private static final Duration ASIDE_LONG = Duration.ofMillis(200);
 
-    /// Lets a waiter read without a time limit.
-    static final long FOREVER = Long.MAX_VALUE;
-
     private final NbdConnection connection;
     private final Incoming incoming;
     private final InFlight inFlight;
     private final boolean waitersRead;
-
-    /// Whether a waiter can read with a time limit.
-    private final boolean hasTimeouts;
 
     private final AtomicBoolean taken = new AtomicBoolean();
     private final Thread reader;
@@ -44,13 +38,11 @@ final class ReplyReader {
     /// Whether a waiter has read since the reader thread last checked.
     private volatile boolean waiterHasRead;
 
-    ReplyReader(
-            NbdConnection connection, Incoming incoming, InFlight inFlight, boolean waitersRead, boolean hasTimeouts) {
+    ReplyReader(NbdConnection connection, Incoming incoming, InFlight inFlight, boolean waitersRead) {
         this.connection = connection;
         this.incoming = incoming;
         this.inFlight = inFlight;
         this.waitersRead = waitersRead;
-        this.hasTimeouts = hasTimeouts;
         this.reader = ConnectionThreads.create("nbd-client " + connection.description(), waitersRead, this::read);
     }
 
@@ -70,7 +62,7 @@ final class ReplyReader {
             waiterHasRead = false;
             if (isNeeded && taken.compareAndSet(false, true)) {
                 wanted = false;
-                readUntil(null, FOREVER);
+                readUntil(null);
             }
             LockSupport.parkNanos(this, (isSteady ? ASIDE_LONG : ASIDE).toNanos());
         }
@@ -84,13 +76,12 @@ final class ReplyReader {
 
     /// Reads until the request is settled, unless another thread is reading.
     ///
-    /// @param nanos the time limit, or [#FOREVER]
     /// @return false if the caller must park until it is woken
-    boolean readFor(ClientRequest request, long nanos) {
+    boolean readFor(ClientRequest request) {
         if (connection.isLost()) {
             return false;
         }
-        if (!request.isReadByWaiter() || (nanos != FOREVER && !hasTimeouts)) {
+        if (!request.isReadByWaiter()) {
             if (!taken.get()) {
                 LockSupport.unpark(reader);
             }
@@ -104,7 +95,7 @@ final class ReplyReader {
         }
         waiterHasRead = true;
         boolean interrupted = Thread.interrupted(); // An interrupted read would close the socket.
-        readUntil(request, nanos);
+        readUntil(request);
         if (interrupted) {
             Thread.currentThread().interrupt();
         }
@@ -112,12 +103,9 @@ final class ReplyReader {
     }
 
     /// Reads until the given request is settled, or without a request until a waiter wants to read.
-    private void readUntil(@Nullable ClientRequest request, long nanos) {
+    private void readUntil(@Nullable ClientRequest request) {
         try {
             while (!connection.isLost() && !(request == null ? wanted : request.isSettled())) {
-                if (nanos != FOREVER && !incoming.beginsWithin(nanos)) {
-                    return;
-                }
                 incoming.readReply();
             }
         } catch (IOException | RuntimeException e) {

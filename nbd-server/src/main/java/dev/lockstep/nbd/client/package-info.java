@@ -1,9 +1,8 @@
 /// The NBD client: a remote export as a block device.
 ///
 /// The block graph uses [dev.lockstep.nbd.client.RemoteDevice]. Below it, a [dev.lockstep.nbd.client.NbdConnection]
-/// is one socket after its handshake. A connection can also be used alone, without validation, to send invalid
-/// requests to a server under test. [dev.lockstep.nbd.client.RemoteServer] lists and describes exports without
-/// opening them.
+/// is one socket after its handshake. [dev.lockstep.nbd.client.RemoteServer] lists and describes exports
+/// without opening them.
 ///
 /// **Request path.** The calling thread takes a slot, whose index is part of the cookie, queues the request, and
 /// parks. A thread that finds no active writer writes everything that is queued in one system call. One platform

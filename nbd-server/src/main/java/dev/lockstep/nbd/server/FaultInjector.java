@@ -13,15 +13,12 @@ import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
 /// The active faults of a server. Without any, a request costs one check of an empty list.
-public class FaultInjector implements FaultSource {
+final class FaultInjector implements FaultSource {
     private final List<Injected> injected = new CopyOnWriteArrayList<>();
 
     private volatile boolean over;
 
     private volatile @Nullable Consumer<ReceivedRequest> observer;
-
-    /// Creates an injector without faults.
-    protected FaultInjector() {}
 
     /// An active fault.
     private final class Injected implements InjectedFault {
@@ -72,20 +69,20 @@ public class FaultInjector implements FaultSource {
     }
 
     /// Activates a fault.
-    public InjectedFault add(ServerFault fault) {
+    InjectedFault add(ServerFault fault) {
         Injected added = new Injected(fault);
         injected.add(added);
         return added;
     }
 
     /// Cancels all current and future delays.
-    public void end() {
+    void end() {
         over = true;
         injected.forEach(each -> each.cancelled.countDown());
     }
 
     /// Sets the listener for the headers of all requests.
-    public void observe(Consumer<ReceivedRequest> listener) {
+    void observe(Consumer<ReceivedRequest> listener) {
         observer = listener;
     }
 

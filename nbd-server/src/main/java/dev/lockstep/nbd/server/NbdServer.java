@@ -274,12 +274,8 @@ public final class NbdServer implements AutoCloseable {
         return closed;
     }
 
-    /// Returns when at least one client has opened an export and all such clients have disconnected.
-    public void awaitLastClient() throws InterruptedException {
-        awaitLastClient(Duration.ZERO);
-    }
-
-    /// Waits as [#awaitLastClient()] does, but gives a client whose connection has broken some time to reconnect.
+    /// Returns when at least one client has opened an export and all such clients have disconnected. A client whose
+    /// connection has broken gets some time to reconnect.
     public void awaitLastClient(Duration reconnectTime) throws InterruptedException {
         lock.lock();
         try {

@@ -32,11 +32,6 @@ public record ServerFault(Trigger when, Duration delay, Effect effect, boolean l
     /// in a simple reply the error begins at 4, the cookie at 8 and the data at 16.
     public record Corrupt(int position) implements Effect {}
 
-    /// Creates a fault with no delay that takes effect before the request is executed.
-    public ServerFault(Trigger when, Effect effect) {
-        this(when, Duration.ZERO, effect, false);
-    }
-
     /// Parses the command-line form `OPERATIONS@OFFSET+LENGTH,SETTING,...`.
     ///
     /// @throws IllegalArgumentException if the text is not a valid fault

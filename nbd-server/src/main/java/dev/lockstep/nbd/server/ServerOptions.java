@@ -34,8 +34,8 @@ public record ServerOptions(
     public static final Duration SPIN_ALONE = Spinner.DEFAULT_SPIN;
 
     /// One event loop, which is faster than a single client.
-    public static final ServerOptions DEFAULT =
-            new ServerOptions(CONNECTIONS_DEFAULT, 1, NbdProtocol.HANDSHAKE_DEADLINE, Duration.ZERO, Set.of(), null);
+    public static final ServerOptions DEFAULT = new ServerOptions(
+            CONNECTIONS_DEFAULT, 1, NbdProtocol.HANDSHAKE_DEADLINE, Duration.ZERO, Set.of(), null, ClientNetworks.ANY);
 
     /// Checks the numbers.
     public ServerOptions {
@@ -43,17 +43,6 @@ public record ServerOptions(
         if (maxConnections < 1 || eventLoops < 1) {
             throw new IllegalArgumentException("a server needs at least one connection and one event loop");
         }
-    }
-
-    /// Creates options that accept clients from any network.
-    public ServerOptions(
-            int maxConnections,
-            int eventLoops,
-            Duration handshakeDeadline,
-            Duration spin,
-            Set<Degradation> degradations,
-            @Nullable ServerTls tls) {
-        this(maxConnections, eventLoops, handshakeDeadline, spin, degradations, tls, ClientNetworks.ANY);
     }
 
     /// Returns a copy with the given connection limit.

@@ -193,31 +193,6 @@ public final class TlsChannel implements ByteChannel, GatheringByteChannel {
         return target.position() - before;
     }
 
-    /// A read from the socket that returns 0 if nothing arrives in time.
-    @FunctionalInterface
-    public interface TimedRead {
-        /// Returns the number of bytes, or -1 at the end of the stream.
-        int read(ByteBuffer target) throws IOException;
-    }
-
-    /// Reads after the handshake, and waits for at most one call of `socketRead`.
-    ///
-    /// @return the number of bytes; 0 if no complete record with data has arrived; -1 at the end of the stream
-    public int readOnce(ByteBuffer target, TimedRead socketRead) throws IOException {
-        if (decrypted.hasRemaining()) {
-            return read(target);
-        }
-        if (!hasRecord() && !receive(socketRead)) {
-            return -1;
-        }
-        int before = target.position();
-        try {
-            return hasRecord() && !fill(target) && target.position() == before ? -1 : target.position() - before;
-        } catch (SSLException e) {
-            throw failed(e);
-        }
-    }
-
     private static IOException failed(SSLException cause) {
         return new TlsException("TLS failed: " + TlsFailure.words(cause), cause);
     }
@@ -264,7 +239,7 @@ public final class TlsChannel implements ByteChannel, GatheringByteChannel {
                     return Progress.ENDED;
                 }
                 case BUFFER_UNDERFLOW -> {
-                    if (!receive(socket::read)) {
+                    if (!receive()) {
                         return Progress.ENDED;
                     }
                     continue;
@@ -281,14 +256,14 @@ public final class TlsChannel implements ByteChannel, GatheringByteChannel {
         }
     }
 
-    private boolean receive(TimedRead source) throws IOException {
+    private boolean receive() throws IOException {
         if (received.limit() == received.capacity() && received.capacity() < BUFFER_BYTES) {
             received = ByteBuffer.allocateDirect(BUFFER_BYTES).put(received);
         } else {
             received.compact();
         }
         try {
-            return source.read(received) >= 0;
+            return socket.read(received) >= 0;
         } finally {
             received.flip();
         }

@@ -362,25 +362,4 @@ class HostileServerTest {
     private static byte[] slice(byte[] bytes, int from, int to) {
         return Arrays.copyOfRange(bytes, from, to);
     }
-
-    @Test
-    void a_lenient_connection_sends_what_a_strict_one_refuses() throws Exception {
-        AtomicReference<Received> received = new AtomicReference<>();
-        try (FakeServer server = FakeServer.afterHandshake(true, wire -> {
-                    wire.in.readNBytes(3);
-                    received.set(wire.request());
-                    wire.simple(received.get().cookie(), NbdProtocol.EINVAL);
-                });
-                NbdConnection connection = NbdConnection.connectLenient(server.options(), _ -> {})) {
-            connection.sendRaw(ByteBuffer.wrap(new byte[] {1, 2, 3})).await();
-            Pending wrong = connection.start(77, 0x8001, -5, 0xffff_ffffL, null);
-            assertEquals(
-                    Kind.INVALID,
-                    assertThrows(BlockException.class, wrong::await).kind());
-            assertEquals(77, received.get().command());
-            assertEquals(0x8001, received.get().flags());
-            assertEquals(-5, received.get().offset());
-            assertEquals(-1L, received.get().length());
-        }
-    }
 }

@@ -86,7 +86,7 @@ class LostServerTest {
                     }
                     replies.acquireUninterruptibly();
                 });
-                NbdConnection connection = NbdConnection.connect(server.options(), _ -> {})) {
+                NbdConnection connection = NbdConnection.connect(server.options(), Duration.ofMinutes(1), _ -> {})) {
             List<Pending> queue = new ArrayList<>();
             for (int request = 0; request < 8; request++) {
                 queue.add(connection.start(NbdProtocol.CMD_FLUSH, 0, 0, 0, null));

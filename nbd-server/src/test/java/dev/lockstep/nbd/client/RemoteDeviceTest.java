@@ -22,6 +22,7 @@ import java.io.RandomAccessFile;
 import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.EnumSet;
@@ -208,8 +209,9 @@ class RemoteDeviceTest {
         Path disk = rawDisk(8 * MIB);
         try (PeerServer server = PeerServer.qemuNbd(directory, "--shared=8", disk.toString());
                 RemoteDevice device = RemoteDevice.open(server.options().withConnections(4))) {
-            boolean offered =
-                    NbdConnection.connect(server.options(), _ -> {}).export().has(NbdProtocol.FLAG_CAN_MULTI_CONN);
+            boolean offered = NbdConnection.connect(server.options(), Duration.ofMinutes(1), _ -> {})
+                    .export()
+                    .has(NbdProtocol.FLAG_CAN_MULTI_CONN);
             assertEquals(offered ? 4 : 1, device.connections());
         }
         try (PeerServer server = PeerServer.nbdkit(directory, "memory", "8M");

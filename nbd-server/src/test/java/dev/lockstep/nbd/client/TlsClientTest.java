@@ -36,6 +36,7 @@ import java.nio.channels.ServerSocketChannel;
 import java.nio.channels.SocketChannel;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.time.Duration;
 import java.util.List;
 import java.util.Queue;
 import java.util.Random;
@@ -186,7 +187,7 @@ class TlsClientTest {
                     + certificates
                     + "&tls-hostname=localhost";
             RemoteOptions options = RemoteOptions.of(NbdUri.parse(uri));
-            try (NbdConnection connection = NbdConnection.connect(options, _ -> {})) {
+            try (NbdConnection connection = NbdConnection.connect(options, Duration.ofMinutes(1), _ -> {})) {
                 assertTrue(connection.isEncrypted());
                 assertEquals(SIZE, connection.export().size());
             }
@@ -225,7 +226,7 @@ class TlsClientTest {
             assertTrue(failure(server.options().withTls(x509())).contains("does not offer TLS"));
             ClientTls optional = new ClientTls(x509().credentials(), false, null);
             try (NbdConnection connection =
-                    NbdConnection.connect(server.options().withTls(optional), _ -> {})) {
+                    NbdConnection.connect(server.options().withTls(optional), Duration.ofMinutes(1), _ -> {})) {
                 assertFalse(connection.isEncrypted());
             }
         }

@@ -19,6 +19,7 @@ import io.netty.channel.ChannelOption;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.time.Duration;
 import java.util.List;
 import java.util.concurrent.atomic.AtomicBoolean;
 import org.junit.jupiter.api.Test;
@@ -169,7 +170,7 @@ class NbdServerTest {
             Address address = server.listen(LOOPBACK);
             Thread waiting = Thread.ofVirtual().start(() -> {
                 try {
-                    server.awaitLastClient();
+                    server.awaitLastClient(Duration.ZERO);
                 } catch (InterruptedException e) {
                     throw new AssertionError(e);
                 }

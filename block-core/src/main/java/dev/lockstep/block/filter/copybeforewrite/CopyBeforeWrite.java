@@ -32,13 +32,11 @@ public final class CopyBeforeWrite extends TrackingFilter implements SnapshotSou
     /// The clusters that the snapshot's reader has discarded.
     private final ClusterBitmap discarded;
 
-    private volatile Consumer<BlockException> onRefusal = _ -> {};
     private volatile Consumer<BlockException> onStall = _ -> {};
     private volatile Runnable beforeLoss = () -> {};
     private volatile boolean keepsAll;
     private volatile LongSupplier left;
     private volatile @Nullable BlockException broken;
-    private volatile @Nullable BlockException refusal;
 
     /// Creates a filter that fails a write if its old data cannot be preserved.
     ///
@@ -137,11 +135,6 @@ public final class CopyBeforeWrite extends TrackingFilter implements SnapshotSou
     public void renew() {
         before.drop(0, before.size());
         discarded.clear();
-    }
-
-    /// The error of the last request that was rejected because its old data could not be preserved, or null.
-    public @Nullable BlockException refusal() {
-        return refusal;
     }
 
     @Override
@@ -246,19 +239,7 @@ public final class CopyBeforeWrite extends TrackingFilter implements SnapshotSou
             }
             String reason = "%s: write of %d bytes at 0x%x rejected because the old data cannot be preserved: %s"
                     .formatted(description(), length, offset, e.getMessage());
-            BlockException refused = new BlockException(e.kind(), reason, e);
-            refusal = refused;
-            onRefusal.accept(refused);
-            throw refused;
+            throw new BlockException(e.kind(), reason, e);
         }
-    }
-
-    /// Creates a filter that calls `refused`, on the request's thread, for each request that it rejects.
-    ///
-    /// @deprecated catch the request's exception instead
-    @Deprecated
-    public CopyBeforeWrite(Gate disk, BufferOverlay before, Consumer<BlockException> refused) {
-        this(disk, before);
-        onRefusal = refused;
     }
 }

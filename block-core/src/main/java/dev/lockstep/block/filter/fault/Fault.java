@@ -69,11 +69,6 @@ public record Fault(Trigger when, Duration delay, @Nullable Kind error, boolean 
         return when(when.times(count));
     }
 
-    /// Returns a copy that affects each matching request with the given probability.
-    public Fault sometimes(double probability, long seed) {
-        return when(when.sometimes(probability, seed));
-    }
-
     /// Carries the request out and then reports the error.
     public Fault afterwards() {
         return new Fault(when, delay, error, true);

@@ -3,9 +3,6 @@
 /// [dev.lockstep.block.filter.fault.FaultDevice] delays, holds or fails the requests that match a
 /// [dev.lockstep.block.filter.fault.Fault]. A [dev.lockstep.block.filter.fault.Trigger] selects them by operation,
 /// range, count or probability. Every injected error contains the words `injected fault`.
-///
-/// [dev.lockstep.block.filter.fault.CrashDevice] simulates a volatile write cache. After a crash, each sector
-/// written since the last flush independently has its old value or one of the values written since.
 @NullMarked
 package dev.lockstep.block.filter.fault;
 

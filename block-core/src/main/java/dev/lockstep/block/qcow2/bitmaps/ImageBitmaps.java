@@ -19,7 +19,6 @@ import java.util.List;
 import java.util.Map;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Predicate;
-import org.jspecify.annotations.Nullable;
 
 /// Loads and stores the persistent bitmaps of an open image.
 ///
@@ -360,85 +359,5 @@ public final class ImageBitmaps implements BitmapKeeper {
         if (!possible) {
             throw new BlockException(kind, "%s: %s".formatted(file.description(), reason));
         }
-    }
-
-    /// The most memory that recording bitmaps may use, in bytes.
-    ///
-    /// @deprecated use [DirtyBitmaps#RECORDING_BYTES_MAX]
-    @Deprecated
-    public static final long RECORDING_BYTES_MAX = DirtyBitmaps.RECORDING_BYTES_MAX;
-
-    /// Reads the bitmap directory of an image.
-    ///
-    /// @deprecated use [#of]
-    @Deprecated
-    public static ImageBitmaps read(HostFile file, Header header, boolean writable) throws BlockException {
-        ImageBitmaps all = of(file, header, writable);
-        DirtyBitmaps _ = all.live();
-        return all;
-    }
-
-    /// Returns the bitmaps that [#read] found.
-    ///
-    /// @deprecated use [#live]
-    @Deprecated
-    public List<PersistentBitmap> all() {
-        return List.copyOf(bitmaps.all());
-    }
-
-    /// Returns the named bitmap, or null.
-    ///
-    /// @deprecated use [#live]
-    @Deprecated
-    public @Nullable PersistentBitmap find(String name) {
-        return bitmaps.find(name);
-    }
-
-    /// See [DirtyBitmaps#add].
-    ///
-    /// @deprecated use [#live]
-    @Deprecated
-    public void add(String name, long granularity) throws BlockException {
-        live().add(name, granularity, true);
-    }
-
-    /// See [DirtyBitmaps#remove].
-    ///
-    /// @deprecated use [#live]
-    @Deprecated
-    public void remove(String name) throws BlockException {
-        live().remove(name);
-    }
-
-    /// See [DirtyBitmaps#clear].
-    ///
-    /// @deprecated use [#live]
-    @Deprecated
-    public void clear(String name) throws BlockException {
-        live().clear(name);
-    }
-
-    /// See [DirtyBitmaps#enable].
-    ///
-    /// @deprecated use [#live]
-    @Deprecated
-    public void enable(String name, boolean enabled) throws BlockException {
-        live().enable(name, enabled);
-    }
-
-    /// See [DirtyBitmaps#merge].
-    ///
-    /// @deprecated use [#live]
-    @Deprecated
-    public void merge(String name, PersistentBitmap source, long sourceSize) throws BlockException {
-        live().merge(name, (DirtyBitmap) source, sourceSize);
-    }
-
-    /// Stores the bitmaps.
-    ///
-    /// @deprecated use [#store]
-    @Deprecated
-    public void end(Tables tables) throws BlockException {
-        store(tables);
     }
 }

@@ -35,11 +35,6 @@ public record Features(long incompatible, long compatible, long autoclear) {
         return (field(feature.group()) & feature.mask()) != 0;
     }
 
-    /// Returns a copy with the bit set.
-    public Features with(Feature feature) {
-        return with(feature, true);
-    }
-
     /// Returns a copy with the bit cleared.
     public Features without(Feature feature) {
         return with(feature, false);

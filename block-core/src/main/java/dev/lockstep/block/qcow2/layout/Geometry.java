@@ -86,9 +86,4 @@ public record Geometry(int clusterBits, boolean extended, int refcountOrder) {
     public long refcountMax() {
         return refcountOrder == 6 ? Long.MAX_VALUE : (1L << (1 << refcountOrder)) - 1;
     }
-
-    /// Returns the number of subclusters in a cluster: 1 or 32.
-    public int subclusters() {
-        return extended ? SUBCLUSTERS : 1;
-    }
 }

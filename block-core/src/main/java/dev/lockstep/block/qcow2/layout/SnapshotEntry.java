@@ -211,20 +211,4 @@ public record SnapshotEntry(
         return new BlockException(
                 Kind.CORRUPT, "%s: qcow2 snapshot table: entry %d: %s".formatted(description, index, reason));
     }
-
-    /// Returns a copy with another L1 table.
-    public SnapshotEntry withL1(long offset, int entries) {
-        return new SnapshotEntry(
-                id,
-                name,
-                offset,
-                entries,
-                dateSeconds,
-                dateNanos,
-                vmClockNanos,
-                vmStateBytes,
-                diskBytes,
-                icount,
-                unknownExtra);
-    }
 }

@@ -3,10 +3,12 @@ package dev.lockstep.block.filter.copybeforewrite;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockDeviceContract;
+import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.WriteFlag;
@@ -71,8 +73,9 @@ class CopyBeforeWriteTest extends BlockDeviceContract {
         Gate gate = new Gate(filter);
         assertKind(Kind.IO, () -> gate.write(CLUSTER - 1, ByteBuffer.allocate(2), WriteFlag.NONE));
         assertKind(Kind.IO, () -> gate.zero(0, 3 * CLUSTER, WriteFlag.NONE));
-        assertKind(Kind.NO_SPACE, () -> gate.discard(0, 4 * CLUSTER));
-        assertTrue(String.valueOf(filter.refusal()).contains("262144 bytes"));
+        BlockException refusal = assertThrows(BlockException.class, () -> gate.discard(0, 4 * CLUSTER));
+        assertEquals(Kind.NO_SPACE, refusal.kind());
+        assertTrue(refusal.toString().contains("262144 bytes"));
         assertArrayEquals(contents, DiskModel.read(disk, 0, contents.length));
         assertArrayEquals(contents, DiskModel.read(overlay, 0, contents.length));
     }

@@ -64,7 +64,7 @@ class FaultDeviceTest extends BlockDeviceContract {
     }
 
     private String failedReads(double probability, long seed) throws BlockException {
-        var rule = device.add(Fault.error(Kind.IO).sometimes(probability, seed));
+        var rule = device.add(new Fault(Trigger.ALL.sometimes(probability, seed), Duration.ZERO, Kind.IO, false));
         StringBuilder outcome = new StringBuilder();
         for (int i = 0; i < 1000; i++) {
             try {

@@ -75,11 +75,7 @@ public final class Replication implements AutoCloseable {
     /// Creates the controller of a graph's present and future `replication` nodes.
     ///
     /// @param names resolves a `top-id`
-    public Replication(Graph graph, Function<String, @Nullable Node> names) {
-        this(graph, names, _ -> {});
-    }
-
-    /// Creates a controller whose listener receives each change of a node's state, and must not block.
+    /// @param listener receives each change of a node's state, and must not block
     public Replication(Graph graph, Function<String, @Nullable Node> names, Consumer<ReplicationStatus> listener) {
         this.graph = graph;
         this.names = names;
@@ -142,18 +138,11 @@ public final class Replication implements AutoCloseable {
         secondaries(Stage::isStarted).forEach(disk -> disk.secondary().fail(cause));
     }
 
-    /// Starts all nodes that have not been promoted. The current disk contents become the first
-    /// checkpoint.
+    /// Starts all nodes that have not been promoted. The current disk contents become the first checkpoint.
     ///
     /// @param mode the mode that all of them must have
-    /// @throws BlockException if one cannot start; then none has started
-    public void start(Mode mode) throws BlockException {
-        start(mode, false);
-    }
-
-    /// Starts replication as [#start(Mode)] does.
-    ///
     /// @param force whether to empty active and hidden disks that may have the only copy of some data
+    /// @throws BlockException if one cannot start; then none has started
     public void start(Mode mode, boolean force) throws BlockException {
         runExclusively(() -> {
             List<Disk> promoted = disks(Stage::isPromoted);
@@ -320,12 +309,6 @@ public final class Replication implements AutoCloseable {
     ///
     /// @param failover if true, a secondary commits the checkpoint and its guest's writes to the disk
     ///     in the background, and rejects the primary's writes. Otherwise it keeps the disk as it is
-    public void stop(boolean failover) throws BlockException {
-        stop(failover, false);
-    }
-
-    /// Stops replication as [#stop(boolean)] does.
-    ///
     /// @param force with a failover, whether to commit active and hidden disks of unknown origin. Otherwise,
     ///     whether to empty them although they may have the only copy of some data
     public void stop(boolean failover, boolean force) throws BlockException {

@@ -50,7 +50,7 @@ final class ColoHost {
     final List<FaultDevice> faults = new ArrayList<>();
 
     final Graph graph = new Graph();
-    Replication replication = new Replication(graph, graph::node);
+    Replication replication = new Replication(graph, graph::node, _ -> {});
     String format = "qcow2";
     String targetName = "secondary.raw";
 
@@ -155,7 +155,7 @@ final class ColoHost {
         }
         assertEquals(List.of(), graph.nodes());
         faults.clear();
-        replication = new Replication(graph, graph::node);
+        replication = new Replication(graph, graph::node, _ -> {});
         drives.values().forEach(file -> file.drive().restart(random));
         return power.getAndSet(Long.MAX_VALUE) >= 0 && clean;
     }

@@ -226,7 +226,7 @@ class ReplicationHistoryTest {
             }
             if (attempt("start", () -> secondary.replication.start(Mode.SECONDARY, force))) {
                 assertTrue(committed);
-                secondary.replication.stop(true);
+                secondary.replication.stop(true, false);
             }
         }
 
@@ -322,14 +322,14 @@ class ReplicationHistoryTest {
 
         private void failOver() {
             if (secondary.stages().contains(Stage.NO_CHECKPOINT)) {
-                assertFalse(attempt("failover", () -> secondary.replication.stop(true)));
+                assertFalse(attempt("failover", () -> secondary.replication.stop(true, false)));
                 if (!attempt("start", () -> secondary.replication.start(Mode.SECONDARY, true))) {
                     return;
                 }
                 linkHasFailed = true;
                 ofSecondary = new View(ofTarget.now);
             }
-            promoted |= attempt("failover", () -> secondary.replication.stop(true));
+            promoted |= attempt("failover", () -> secondary.replication.stop(true, false));
             if (!promoted) {
                 assertTrue(isTroubled(), "the failover has failed without a fault");
                 release();
@@ -358,7 +358,7 @@ class ReplicationHistoryTest {
                 repair();
                 secondary.shutDown(random);
                 secondary.openSecondary(disks);
-                secondary.replication.stop(true);
+                secondary.replication.stop(true, false);
                 promoted = true;
             }
             assertFalse(stages.contains(Stage.UNKNOWN));
@@ -388,7 +388,7 @@ class ReplicationHistoryTest {
                 }
             }
             secondary.replication.checkpoint();
-            primary.replication.start(Mode.PRIMARY);
+            primary.replication.start(Mode.PRIMARY, false);
             ofSecondary = new View(ofPrimary.now);
             ofTarget = new View(ofPrimary.now);
             linkHasFailed = false;

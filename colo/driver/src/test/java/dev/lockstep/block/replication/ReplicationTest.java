@@ -63,7 +63,7 @@ class ReplicationTest {
 
     private final Random random = new Random(Seeds.next("ReplicationTest"));
     private final Graph graph = new Graph();
-    private final Replication replication = new Replication(graph, graph::node);
+    private final Replication replication = new Replication(graph, graph::node, _ -> {});
     private final MemoryDevice memory = new MemoryDevice(SIZE);
     private final FaultDevice disk = new FaultDevice(new Gate(memory));
     private Gate primary = Gate.readOnly(memory);
@@ -182,7 +182,7 @@ class ReplicationTest {
         Gate guest = graph.connect(top, "guest", Access.shared(false));
         assertKind(Kind.IO, () -> DiskModel.read(guest, 0, 512));
         assertTrue(String.valueOf(replication.problem()).contains("not been started"));
-        replication.start(Mode.SECONDARY);
+        replication.start(Mode.SECONDARY, false);
         assertNull(replication.problem());
         return guest;
     }
@@ -228,7 +228,7 @@ class ReplicationTest {
         here.awaitProgress();
         there.awaitProgress();
         disk.add(Fault.delay(Duration.ofMillis(1)).on(Operation.WRITE));
-        replication.stop(true);
+        replication.stop(true, false);
         here.awaitProgress();
         await().until(this::isDirectlyOnDisk);
         here.awaitProgress();
@@ -238,9 +238,9 @@ class ReplicationTest {
         await().until(() -> there.failure.get() != null);
         assertKind(Kind.READ_ONLY, () -> primary.write(0, ByteBuffer.allocate(1), WriteFlag.NONE));
         assertNull(replication.problem());
-        replication.start(Mode.PRIMARY);
+        replication.start(Mode.PRIMARY, false);
         replication.checkpoint();
-        replication.stop(false);
+        replication.stop(false, false);
         assertArrayEquals(expected, DiskModel.read(guest, 0, SIZE));
     }
 
@@ -250,11 +250,11 @@ class ReplicationTest {
         User here = new User(guest);
         here.awaitProgress();
         var broken = disk.add(Fault.error(Kind.IO).on(Operation.WRITE));
-        replication.stop(true);
+        replication.stop(true, false);
         await().until(() -> replication.problem() != null);
         here.awaitProgress();
         broken.remove();
-        replication.stop(true);
+        replication.stop(true, false);
         await().until(this::isDirectlyOnDisk);
         here.awaitProgress();
         assertArrayEquals(here.end(), DiskModel.read(memory, 0, SIZE));
@@ -268,7 +268,7 @@ class ReplicationTest {
         User here = new User(guest);
         here.awaitProgress();
         var held = disk.add(Fault.hold().on(Operation.WRITE).in(USED, 1));
-        replication.stop(true);
+        replication.stop(true, false);
         here.awaitProgress();
         byte[] expected = here.end();
         guest.flush();
@@ -290,11 +290,11 @@ class ReplicationTest {
         Gate guest = start();
         guest.write(0, ByteBuffer.wrap(new byte[] {1}), WriteFlag.NONE);
         primary.write(1, ByteBuffer.wrap(new byte[] {2}), WriteFlag.NONE);
-        replication.stop(false);
+        replication.stop(false, false);
         assertKind(Kind.INVALID, replication::checkpoint);
         assertArrayEquals(DiskModel.read(memory, 0, SIZE), DiskModel.read(guest, 0, SIZE));
         primary.write(1, ByteBuffer.wrap(new byte[] {3}), WriteFlag.NONE);
-        replication.start(Mode.SECONDARY);
+        replication.start(Mode.SECONDARY, false);
         primary.write(1, ByteBuffer.wrap(new byte[] {4}), WriteFlag.NONE);
         assertEquals(3, DiskModel.read(guest, 1, 1)[0]);
     }
@@ -310,7 +310,7 @@ class ReplicationTest {
             primary.write(0, ByteBuffer.allocate(512), WriteFlag.NONE);
             assertKind(Kind.NO_SPACE, () -> primary.write(0, ByteBuffer.allocate(USED), WriteFlag.NONE));
             assertThrows(IOException.class, () -> Files.write(directory.resolve("filler"), new byte[USED]));
-            replication.stop(true);
+            replication.stop(true, false);
             await().until(this::isDirectlyOnDisk);
             assertArrayEquals(checkpoint, DiskModel.read(memory, 0, SIZE));
         } finally {
@@ -333,7 +333,7 @@ class ReplicationTest {
                 "children.1=copy");
         var held = disk.add(Fault.hold().on(Operation.READ));
         var start = new FutureTask<>(() -> {
-            replication.start(Mode.PRIMARY);
+            replication.start(Mode.PRIMARY, false);
             return true;
         });
         Thread.startVirtualThread(start);
@@ -359,8 +359,8 @@ class ReplicationTest {
         Node node = add("driver=replication", "node-name=copy", "mode=primary", "file=disk");
         Gate copy = graph.connect(node, "quorum", Access.shared(false));
         assertKind(Kind.IO, () -> copy.write(0, ByteBuffer.allocate(512), WriteFlag.NONE));
-        assertThrows(BlockException.class, () -> replication.start(Mode.SECONDARY));
-        replication.start(Mode.PRIMARY);
+        assertThrows(BlockException.class, () -> replication.start(Mode.SECONDARY, false));
+        replication.start(Mode.PRIMARY, false);
         assertKind(Kind.IO, () -> DiskModel.read(copy, 0, 512));
         copy.write(0, ByteBuffer.allocate(512), WriteFlag.NONE);
         assertEquals(0, DiskModel.read(memory, 0, 512)[0]);
@@ -373,7 +373,7 @@ class ReplicationTest {
         copy.flush();
         assertNotNull(replication.problem());
         replication.checkpoint();
-        replication.stop(false);
+        replication.stop(false, false);
         assertKind(Kind.IO, () -> copy.write(0, ByteBuffer.allocate(512), WriteFlag.NONE));
     }
 
@@ -383,11 +383,11 @@ class ReplicationTest {
         assertThrows(BlockException.class, () -> add("driver=replication", "mode=primary", "top-id=x", "file=disk"));
         assertThrows(BlockException.class, () -> add("driver=replication", "mode=secondary", "file=disk"));
         Node _ = add("driver=replication", "node-name=secondary", "mode=secondary", "top-id=secondary", "file=disk");
-        BlockException bare = assertThrows(BlockException.class, () -> replication.start(Mode.SECONDARY));
+        BlockException bare = assertThrows(BlockException.class, () -> replication.start(Mode.SECONDARY, false));
         assertTrue(bare.getMessage().contains("'disk': it has no 'backing'"), bare.getMessage());
         graph.remove(node("secondary"));
         Node _ = addSecondary();
-        BlockException missingTop = assertThrows(BlockException.class, () -> replication.start(Mode.SECONDARY));
+        BlockException missingTop = assertThrows(BlockException.class, () -> replication.start(Mode.SECONDARY, false));
         assertTrue(missingTop.getMessage().contains("top-id is 'top'"), missingTop.getMessage());
     }
 }

@@ -41,7 +41,7 @@ class SecondaryRestartTest {
     void start() throws BlockException {
         host = new ColoHost();
         host.openSecondary(2);
-        host.replication.start(Mode.SECONDARY);
+        host.replication.start(Mode.SECONDARY, false);
         for (int disk = 0; disk < 2; disk++) {
             write(host.guests.get(disk), OF_GUEST);
             write(host.targets.get(disk), OF_PRIMARY);
@@ -69,13 +69,13 @@ class SecondaryRestartTest {
 
     private void assertNothingEmptiesTheDisks() {
         assertThrows(BlockException.class, host.replication::checkpoint);
-        assertThrows(BlockException.class, () -> host.replication.stop(false));
-        assertThrows(BlockException.class, () -> host.replication.start(Mode.SECONDARY));
+        assertThrows(BlockException.class, () -> host.replication.stop(false, false));
+        assertThrows(BlockException.class, () -> host.replication.start(Mode.SECONDARY, false));
     }
 
     private void shutDownBeforeTheCommitEnds() throws BlockException {
         host.drive("disk0").drive().set(Fault.FAILS_WRITES);
-        host.replication.stop(true);
+        host.replication.stop(true, false);
         host.awaitCommits();
         host.shutDown(random);
         host.repairDrives();
@@ -90,7 +90,7 @@ class SecondaryRestartTest {
             host.power.set(steps);
             boolean returned = true;
             try {
-                host.replication.stop(true);
+                host.replication.stop(true, false);
             } catch (BlockException _) {
                 returned = false;
             }
@@ -162,7 +162,7 @@ class SecondaryRestartTest {
     }
 
     private void assertFailoverShowsTheNewCheckpoint() throws BlockException {
-        host.replication.stop(true);
+        host.replication.stop(true, false);
         host.power.set(-1);
         restart();
         for (Gate guest : host.guests) {
@@ -175,7 +175,7 @@ class SecondaryRestartTest {
     void storing_a_failover_needs_no_free_space() throws BlockException {
         restart();
         host.drives.values().forEach(file -> file.drive().set(Fault.FULL));
-        host.replication.stop(true);
+        host.replication.stop(true, false);
         host.power.set(-1);
         restart();
         assertTrue(host.stages().stream().allMatch(Stage::isPromoted));
@@ -188,16 +188,16 @@ class SecondaryRestartTest {
         write(host.targets.getFirst(), UNUSED);
         restart();
         assertEquals(List.of(Stage.NO_CHECKPOINT, Stage.SUSPENDED), host.stages());
-        assertThrows(BlockException.class, () -> host.replication.stop(true));
-        host.replication.start(Mode.SECONDARY);
+        assertThrows(BlockException.class, () -> host.replication.stop(true, false));
+        host.replication.start(Mode.SECONDARY, false);
         assertEquals(1, DiskModel.read(host.guests.getFirst(), UNUSED, 1)[0]);
     }
 
     @Test
     void a_start_keeps_the_guests_writes_since_a_stop() throws BlockException {
-        host.replication.stop(false);
+        host.replication.stop(false, false);
         write(host.guests.getFirst(), UNUSED);
-        assertThrows(BlockException.class, () -> host.replication.start(Mode.SECONDARY));
+        assertThrows(BlockException.class, () -> host.replication.start(Mode.SECONDARY, false));
         restart();
         assertNothingEmptiesTheDisks();
         host.replication.stop(true, true);
@@ -222,7 +222,7 @@ class SecondaryRestartTest {
         host.openSecondary(2);
         assertEquals(Stage.UNKNOWN, host.stages().getFirst());
         assertNothingEmptiesTheDisks();
-        assertThrows(BlockException.class, () -> host.replication.stop(true));
+        assertThrows(BlockException.class, () -> host.replication.stop(true, false));
         host.drives.putAll(right);
         host.targetName = "moved/secondary.raw";
         restart();
@@ -262,7 +262,7 @@ class SecondaryRestartTest {
         assertEquals(Stage.UNKNOWN, host.stages().getFirst());
         assertTrue(String.valueOf(host.replication.problem()).contains("another program"));
         assertNothingEmptiesTheDisks();
-        assertThrows(BlockException.class, () -> host.replication.stop(true));
+        assertThrows(BlockException.class, () -> host.replication.stop(true, false));
         assertFailoverKeepsTheGuestsView(true);
         restart();
         assertEquals(List.of(Stage.COMMITTED, Stage.COMMITTED), host.stages());
@@ -274,14 +274,14 @@ class SecondaryRestartTest {
             throws BlockException {
         host.replication.checkpoint();
         if (failedOver) {
-            host.replication.stop(true);
+            host.replication.stop(true, false);
             host.awaitCommits();
         }
         host.shutDown(random);
         openWithAnotherProgram("active0");
         host.openSecondary(2);
         assertEquals(expected, host.stages().getFirst());
-        host.replication.start(Mode.SECONDARY);
+        host.replication.start(Mode.SECONDARY, false);
         restart();
         assertEquals(List.of(Stage.SUSPENDED, Stage.SUSPENDED), host.stages());
     }
@@ -292,9 +292,9 @@ class SecondaryRestartTest {
         restart();
         write(host.guests.getFirst(), UNUSED);
         assertEquals(1, DiskModel.read(host.targets.getFirst(), UNUSED, 1)[0]);
-        assertThrows(BlockException.class, () -> host.replication.start(Mode.SECONDARY));
+        assertThrows(BlockException.class, () -> host.replication.start(Mode.SECONDARY, false));
         restart();
-        host.replication.start(Mode.SECONDARY);
+        host.replication.start(Mode.SECONDARY, false);
         write(host.targets.getFirst(), OF_PRIMARY);
         write(host.guests.getLast(), UNUSED);
         assertEquals(0, DiskModel.read(host.targets.getLast(), UNUSED, 1)[0]);
@@ -307,7 +307,7 @@ class SecondaryRestartTest {
         host = new ColoHost();
         host.format = "qed";
         host.openSecondary(2);
-        host.replication.start(Mode.SECONDARY);
+        host.replication.start(Mode.SECONDARY, false);
         for (Gate target : host.targets) {
             write(target, OF_GUEST);
         }

@@ -9,8 +9,7 @@ import dev.lockstep.nbd.client.RemoteOptions;
 import java.nio.ByteBuffer;
 import org.junit.jupiter.api.Test;
 
-/// The annotation as a test of release 0.1.0 uses it; never adapted either, see
-/// [ReleasedProgramTest].
+/// The annotation as a test of release 0.1.0 uses it.
 class ReleasedAnnotationTest {
     @Test
     @WithNbdServer(size = 1 << 20, without = Degradation.NO_ZEROES, faults = "read,nth=1,error=EIO")

@@ -72,11 +72,6 @@ public final class LoopPacing implements SelectStrategy {
     private long tickBeforeNanos;
     private boolean idle;
 
-    /// Polls after every request, because a wake-up is a tenth of a durable write to a fast drive.
-    public LoopPacing(Duration spin) {
-        this(spin, false);
-    }
-
     /// Creates the pacing of a server that may be replicated. Such a server polls only after short requests.
     public LoopPacing(Duration spin, boolean isReplicated) {
         this.isReplicated = isReplicated;

@@ -70,22 +70,6 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
     private boolean expectLargePayload;
     private int reads;
 
-    /// Serves the export's own root.
-    ///
-    /// @deprecated pass the gate that [dev.lockstep.nbd.Exports#attach] returns
-    @Deprecated
-    public TransmissionHandler(
-            Client connection, Channel channel, Transmission agreed, AtomicLong serverBytes, Faults faults) {
-        this(connection, channel, agreed, agreed.export().root(), serverBytes, faults);
-    }
-
-    /// @deprecated connections are created by `NbdServer`
-    @Deprecated
-    public TransmissionHandler(
-            Client connection, Channel channel, Transmission agreed, Gate gate, AtomicLong serverBytes, Faults faults) {
-        this(connection, channel, agreed, gate, serverBytes, (FaultSource) faults);
-    }
-
     /// @param serverBytes the bytes held by the requests of all connections of the server
     public TransmissionHandler(
             Client connection,
@@ -288,12 +272,6 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
                 finish();
             }
         }
-    }
-
-    /// @deprecated use [#takeTurn]
-    @Deprecated
-    public void play() {
-        takeTurn();
     }
 
     private void defer(Runnable step) {
