@@ -70,7 +70,7 @@ class RandomJobsTest {
     private int made;
 
     static LongStream seeds() {
-        return LongStream.iterate(Seeds.get(), seed -> seed + 1).limit(Rounds.of("lockstep.rounds", 2));
+        return LongStream.iterate(Seeds.get(), seed -> seed + 1).limit(Rounds.of(2));
     }
 
     @ParameterizedTest(name = "-Dlockstep.seed={0}")

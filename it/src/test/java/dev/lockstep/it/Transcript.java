@@ -18,9 +18,16 @@ import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import org.awaitility.core.ThrowingRunnable;
 
-/// Runs the `console` blocks of the manual on [Hosts], and compares their output with the page.
+/// Runs the `console` blocks of the manual on [Hosts], and compares their output with the page. `PairGuideIT` and
+/// `HubGuideIT` do so under a libvirt guest that counts its boots and writes. The notation is:
 ///
-/// `docs/testing.md` has the notation.
+/// - A line `alpha# COMMAND` in a `console` block runs on that host. It must succeed, and print the lines below it,
+///   apart from times, IDs and small amounts. A line `...` stands for any lines. A query is repeated until it matches.
+///   A command that prints `ready:` keeps running.
+/// - Any other block is saved as `/share/block` on all hosts.
+/// - An HTML comment `alpha# COMMAND` runs too. Use it to cause a fault, or to check a result.
+/// - An HTML comment `alpha: ACTION` carries out `power off`, `power on`, `disconnect`, `connect` or
+///   `stop the foreground commands`. `the guest is in boot 3` checks the guest's counters.
 public final class Transcript {
     private static final Pattern STEP =
             Pattern.compile("(?s)```(?<language>\\w*)\n(?<block>.*?)```|<!-- (?<comment>.*?) -->");

@@ -17,7 +17,11 @@ import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.MethodSource;
 
 /// After ordinary administration, every part is healthy and has the right data, without the operator's consent. A
-/// blank replacement destroys no data. `docs/testing.md` shows how to select cells.
+/// blank replacement destroys no data. The processes run as an unprivileged user on their own ext4 drives.
+///
+/// A cell is named `ROW/COLUMN/SITE`, where the site is `all` or the only copy that is administered. Select cells as in
+/// `-Dlockstep.cases='pair/(cp_a|blank)'`. Most continue with the installation of the one before, so repeat a failure
+/// with its whole row if it passes alone. The log names each cell that does not apply, with the reason.
 @NeedsRoot
 class AdministrationIT {
     @TempDir

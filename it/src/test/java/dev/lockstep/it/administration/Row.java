@@ -28,7 +28,7 @@ import tools.jackson.databind.JsonNode;
 abstract class Row implements AutoCloseable {
     static final int SIZE = 4 << 20;
     static final int LARGER_SIZE = 6 << 20;
-    private static final Duration LIMIT = Duration.ofSeconds(Long.getLong("lockstep.wait", 60));
+    private static final Duration LIMIT = Duration.ofMinutes(1);
 
     final List<Site> sites = new ArrayList<>();
 

@@ -15,7 +15,18 @@ import java.util.stream.Collectors;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 
-/// Every view of a disk has the right data, in every combination. `docs/testing.md` shows how to select cases.
+/// Every view of a disk has the right data, in every combination.
+///
+/// A *case* has one value of each [Dimension], and [Rule] lists the combinations that cannot occur. A run consists of a
+/// *cover*, whose cases contain every possible pair of values, and of random samples. `it/target/combinations-*` lists
+/// the cases, and has the commands, requests and log of each failed one.
+///
+/// - `-Dlockstep.case=DIMENSION=VALUE,...` runs only samples with these values. With all values and the seed, as a
+///   failure prints them, it repeats one case.
+/// - `-Dlockstep.cover=N` runs N cases of the cover, after the first `-Dlockstep.skip=M`.
+/// - `-Dlockstep.samples=N` sets the number of samples, and `-Dlockstep.proof.seconds=N` their minimum duration.
+/// - `-Dlockstep.step=N` sets the step, such as a sync or a rename, before which a command of `lockstep disk` is
+///   killed. [DiskStepsIT] visits every step.
 class CombinationsIT {
     @Test
     @NeedsRoot

@@ -18,7 +18,7 @@ import tools.jackson.databind.node.ObjectNode;
 
 /// A server of any kind, in this JVM or in a process of its own. It can be started again after a stop.
 final class Server implements AutoCloseable {
-    private static final Duration TIMEOUT = Duration.ofSeconds(Long.getLong("lockstep.wait", 60));
+    private static final Duration TIMEOUT = Duration.ofMinutes(1);
 
     final Path monitorSocket;
     final Path exportSocket;

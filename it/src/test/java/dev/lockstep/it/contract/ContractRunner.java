@@ -37,8 +37,7 @@ final class ContractRunner {
         List<Cell> cells = select();
         boolean passed = !cells.isEmpty();
         try (MemoryEtcd etcd = new MemoryEtcd();
-                ExecutorService threads =
-                        Executors.newFixedThreadPool(Integer.getInteger("lockstep.cellThreads", 12))) {
+                ExecutorService threads = Executors.newFixedThreadPool(12)) {
             List<Future<Boolean>> results = new ArrayList<>();
             for (List<Cell> row : cells.stream()
                     .collect(Collectors.groupingBy(Cell::row, LinkedHashMap::new, Collectors.toList()))
@@ -59,7 +58,7 @@ final class ContractRunner {
         Pattern pattern = Pattern.compile(wanted);
         List<Cell> cells = Cell.all();
         Collections.shuffle(cells, Seeds.scrambled(Seeds.get()));
-        int perKind = Rounds.of("lockstep.sample", wanted.isEmpty() && !Rounds.isSoak() ? 2 : cells.size());
+        int perKind = Rounds.of(wanted.isEmpty() && !Rounds.isSoak() ? 2 : cells.size());
         Map<Kind, Integer> counts = new EnumMap<>(Kind.class);
         cells.removeIf(cell ->
                 !pattern.matcher(cell.toString()).find() || counts.merge(cell.kind(), 1, Integer::sum) > perKind);

@@ -21,7 +21,7 @@ abstract class Redundancy implements Closeable {
         void run() throws Exception;
     }
 
-    static final Duration TIMEOUT = Duration.ofSeconds(Long.getLong("lockstep.cellSeconds", 90));
+    static final Duration TIMEOUT = Duration.ofSeconds(90);
     static final String IMAGE = "disk.raw";
 
     /// The scenario, as far as an operator's decisions depend on it.

@@ -20,7 +20,13 @@ import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.io.TempDir;
 
 /// With one damaged copy, no client gets wrong data or an error, the good copy survives, and the status is true.
-/// `docs/testing.md` shows how to select cells.
+///
+/// A cell is named `KIND/DAMAGE/PART/ROLE/OPERATION`. Cells that differ only in the operation share their nodes, so
+/// repeat a failure with all of them and its seed, as in `-Dlockstep.cells=members_3/rot/data/primary`. The results and
+/// the log are in `it/target/contract-*`.
+///
+/// A cell that cannot hold needs an entry in [Limit], and a row in `docs/guarantees.md`, or in
+/// `docs/design/checksums.md` if it needs a second fault.
 class RedundancyContractIT {
     @Test
     @NeedsPeers

@@ -48,6 +48,8 @@ import tools.jackson.databind.JsonNode;
 ///
 /// Each fault runs in one [Layout], and in the soak in all. `-Dlockstep.faults=A,B` selects faults, and
 /// `-Dlockstep.layouts=A,B` layouts.
+///
+/// `-Dlockstep.faults=A,B` and `-Dlockstep.layouts=A,B` select the drive faults and the layouts.
 @SuppressWarnings("NullAway.Init")
 @NeedsRoot
 class PairDrivesIT {

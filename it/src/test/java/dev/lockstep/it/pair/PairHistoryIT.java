@@ -17,7 +17,7 @@ import org.junit.jupiter.params.provider.MethodSource;
 @Execution(ExecutionMode.CONCURRENT)
 @NeedsPeers
 class PairHistoryIT {
-    private static final int ROUNDS = Rounds.of("lockstep.rounds", PairHistory.Ending.values().length);
+    private static final int ROUNDS = Rounds.of(PairHistory.Ending.values().length);
     private static final long SEED = Seeds.get();
 
     @TempDir

@@ -36,7 +36,7 @@ import org.junit.jupiter.api.io.TempDir;
 class PairRestartIT {
     private static final long SEED = Seeds.get();
     private static final List<List<String>> VICTIMS = List.of(List.of("a"), List.of("b"), List.of("a", "b"));
-    private static final int ROUNDS = Rounds.of("lockstep.rounds", VICTIMS.size());
+    private static final int ROUNDS = Rounds.of(VICTIMS.size());
     private static final Duration TIMEOUT = Duration.ofMinutes(1);
     private static final int SIZE = 64 << 20;
 

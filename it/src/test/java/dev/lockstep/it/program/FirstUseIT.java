@@ -59,7 +59,7 @@ class FirstUseIT {
     void make_a_source_tree() throws IOException {
         home = Files.createDirectory(directory.resolve("a tree"));
         user = Files.createDirectory(directory.resolve("user"));
-        for (String module : List.of("block-core", "nbd-server", "colo")) {
+        for (String module : List.of("block-core", "colo/pair")) {
             Files.createDirectories(home.resolve(module).resolve("src/main"));
             Files.createFile(home.resolve(module).resolve("pom.xml"));
         }
@@ -94,7 +94,7 @@ class FirstUseIT {
         run().expectSuccess();
         run().expectSuccess();
         assertEquals(1, builds());
-        Path source = Files.createFile(home.resolve("block-core/src/main/New.java"));
+        Path source = Files.createFile(home.resolve("colo/pair/src/main/New.java"));
         Files.setLastModifiedTime(source, FileTime.from(Instant.now().plusSeconds(60)));
         run().expectSuccess();
         assertEquals(2, builds());

@@ -9,7 +9,7 @@ import java.util.regex.Pattern;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
-/// A block of commands in the manual, with the output that follows it. `docs/testing.md` has the notation.
+/// A block of commands in the manual, with the output that follows it. [ManualIT] has the notation.
 ///
 /// @param hosts the hosts that the first line names; empty on a page for one machine
 /// @param hidden whether the commands are in an HTML comment

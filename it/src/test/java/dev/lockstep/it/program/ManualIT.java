@@ -22,8 +22,21 @@ import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// Pastes each page of the manual into a shell for each of its hosts, from top to bottom. `docs/testing.md` has the
-/// notation.
+/// Pastes each page of the manual into a shell for each of its hosts, from top to bottom. A page has an empty directory
+/// and its own network namespace. The notation is:
+///
+/// - An `sh` block runs, except for `./verify`, and `./lockstep demo`, which `PackageIT` runs. Every command must
+///   succeed. After a final `&`, the test waits for `ready:`.
+/// - A `text` block directly after it is the output. Progress, log lines, and numbers with their units are ignored,
+///   except counts such as `2 of 3`. `...` stands for any text. A status query is repeated until it matches. Output
+///   that contains `failed:` requires a command that fails.
+/// - Without a `text` block, the commands on the pages of the quorum, COLO and `lockstep disk` must print nothing.
+/// - An HTML comment `exit N` after the output requires a command that fails with that status.
+/// - With a first line `# Needs ...; covered by SomeIT.`, nothing runs, and that test class must exist.
+/// - With a first line such as `# On alpha and bravo`, the block runs on each of the hosts alpha, bravo or charlie,
+///   which have their own shell, directory, name and address. `QuorumHostsIT` runs these blocks of the quorum's guide
+///   in three network namespaces.
+/// - An HTML comment that begins with `sh:` runs too. Use it for guest activity, or to check a result.
 @NeedsRoot
 class ManualIT {
     private static final Pattern COVERED = Pattern.compile("# Needs .*; covered by (\\w+)\\.\n");

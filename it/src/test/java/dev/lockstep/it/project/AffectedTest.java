@@ -35,14 +35,15 @@ class AffectedTest {
         "docs/library.md, LibraryGuideTest ApiTest InstallIT, ManualIT",
         "docs/monitoring/alerts.yml, MetricsIT, ManualIT",
         "it/api/documented-names.txt, ApiTest ReleasedFlagsTest ReleaseCompatibilityIT, PairIT",
-        "it/runs.txt, TiersTest, PairIT",
+        "it/durations.txt, TiersTest, PairIT",
         SYSTEM_TESTS + "image/ImgIT.java, ImgIT, ImgCopyIT ApiTest",
         SYSTEM_TESTS + "Guide.java, SystemIT PackageIT, PairIT",
         "cluster/service/src/main/java/New.java, ReleasedFlagsTest ArchitectureTest ReleasedClusterIT ManualIT, SimulationTest PairIT",
         "cli/src/main/java/dev/lockstep/cli/cluster/New.java, ReleasedFlagsTest ReleasedClusterIT, PairIT",
         "cli/src/main/java/New.java, ReleasedFlagsTest PairIT ImgIT, SimulationTest",
         "recovery/backup/pom.xml, S3RepositoryTest BackupIT ReleasedClusterIT, SimulationTest PairIT",
-        "recovery/hub/src/main/java/New.java, ProtectionTest WithPairTest AgentIT, SimulationTest PairIT",
+        "recovery/hub/src/main/java/New.java, ProtectionTest AgentIT, SimulationTest WithPairTest PairIT",
+        "colo/pair/src/main/java/New.java, SimulationTest WithPairTest PairIT, QmpServerTest",
         "control/src/main/java/New.java, QmpServerTest SimulationTest ProtectionTest PairIT, FuzzTest"
     })
     void a_path_selects_the_tests_that_it_can_affect(String path, String selected, String omitted) {

@@ -11,9 +11,12 @@ import java.util.regex.Pattern;
 
 /// The contents of `it/gate.txt`, whose header describes the format.
 ///
-/// @param budgets the CPU seconds that each group may use
-record GateList(SequencedMap<String, Integer> budgets, List<Line> lines) {
-    private static final Pattern GROUP = Pattern.compile("\\[(\\S+)]\\s+(\\d+)");
+/// @param groups the CPU seconds of each group's jobs that no line lists, such as the build
+record GateList(SequencedMap<String, Integer> groups, List<Line> lines) {
+    /// The CPU seconds of two cores in 30 minutes, at 92 % use.
+    static final int BUDGET = 3300;
+
+    private static final Pattern GROUP = Pattern.compile("\\[(\\S+)](?:\\s+(\\d+))?");
     private static final Pattern TEST = Pattern.compile("(\\d+)\\s+(.*)");
 
     /// The tests of one line, and their CPU seconds. The cost is 0 if the default tier has them.
@@ -27,12 +30,12 @@ record GateList(SequencedMap<String, Integer> budgets, List<Line> lines) {
             Matcher test = TEST.matcher(line);
             if (group.matches()) {
                 requireNone(untested);
-                list.budgets.putLast(group.group(1), Integer.parseInt(group.group(2)));
-            } else if (list.budgets.isEmpty()) {
-                throw new IllegalArgumentException("expected [GROUP] BUDGET in a UTF-8 file");
+                list.groups.putLast(group.group(1), group.group(2) == null ? 0 : Integer.parseInt(group.group(2)));
+            } else if (list.groups.isEmpty()) {
+                throw new IllegalArgumentException("expected [GROUP] in a UTF-8 file");
             } else if (test.matches()) {
                 list.lines.add(new Line(
-                        list.budgets.lastEntry().getKey(),
+                        list.groups.lastEntry().getKey(),
                         Integer.parseInt(test.group(1)),
                         Selection.parseExisting(test.group(2), classes)));
                 untested.clear();
@@ -55,11 +58,17 @@ record GateList(SequencedMap<String, Integer> budgets, List<Line> lines) {
         }
     }
 
+    /// Returns the recorded CPU seconds of the whole gate.
+    int cost() {
+        return groups.keySet().stream().mapToInt(this::cost).sum();
+    }
+
     /// Returns the recorded CPU seconds of a group.
     int cost(String group) {
-        return lines.stream()
-                .filter(it -> it.group.equals(group))
-                .mapToInt(Line::cost)
-                .sum();
+        return groups.getOrDefault(group, 0)
+                + lines.stream()
+                        .filter(it -> it.group.equals(group))
+                        .mapToInt(Line::cost)
+                        .sum();
     }
 }

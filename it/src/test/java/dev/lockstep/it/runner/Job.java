@@ -8,7 +8,6 @@ import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
-import java.util.TreeMap;
 import java.util.UUID;
 
 /// One process of a run.
@@ -50,7 +49,7 @@ sealed interface Job {
             Selection first = selections.getFirst();
             return hasOneClass()
                     ? new Selection(first.type(), List.of("*"), first.properties()).toString()
-                    : module().getFileName() + " (" + group + ")";
+                    : Path.of("").toAbsolutePath().relativize(module()) + " (" + group + ")";
         }
 
         Path module() {
@@ -63,12 +62,6 @@ sealed interface Job {
 
         boolean runsAlone() {
             return hasOneClass() && selections.getFirst().type().runsAlone();
-        }
-
-        Tests withSeed(String seed) {
-            Map<String, String> changed = new TreeMap<>(properties);
-            changed.put("lockstep.seed", seed);
-            return new Tests(group, selections, changed, seconds);
         }
 
         /// Returns the part of this job that belongs to the class with the given full name.

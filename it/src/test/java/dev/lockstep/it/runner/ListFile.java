@@ -4,7 +4,6 @@ import java.io.IOException;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
-import java.time.DateTimeException;
 import java.util.List;
 import java.util.function.Consumer;
 
@@ -24,7 +23,7 @@ final class ListFile {
                 if (!line.isEmpty() && !line.startsWith("#")) {
                     parser.accept(line);
                 }
-            } catch (IllegalArgumentException | DateTimeException e) {
+            } catch (IllegalArgumentException e) {
                 throw new IllegalArgumentException(
                         "cannot read line %d of %s: %s".formatted(index + 1, file, e.getMessage()), e);
             }

@@ -15,12 +15,12 @@ import java.util.function.ToIntFunction;
 /// Divides the tests of each tier among JVMs.
 ///
 /// @param given the system properties of the command line, which override those of a tier
-record Plan(List<TestClass> classes, Rotation rotation, Map<String, String> given) {
+record Plan(List<TestClass> classes, Soak soak, Map<String, String> given) {
     static final String BUILD = "build";
     static final String CHECKS = "checks";
     static final String UNIT = "unit";
 
-    private static final String EXCLUDED = "excludedGroups";
+    static final String EXCLUDED = "excludedGroups";
     private static final Map<String, String> SOAK = Map.of("lockstep.soak", "true", "lockstep.timeout", "30m");
 
     /// Returns one JVM for each module.
@@ -31,17 +31,17 @@ record Plan(List<TestClass> classes, Rotation rotation, Map<String, String> give
 
     List<Job.Tests> all() {
         Map<String, String> tier = Map.of(EXCLUDED, "soak", "lockstep.clusterHistories", scaled(1000));
-        return inOrder(divide("all", everyClass(), tier, Plan::jvmOf, it -> rotation.seconds(it.type())));
+        return inOrder(divide("all", everyClass(), tier, Plan::jvmOf, it -> soak.seconds(it.type())));
     }
 
-    List<Job.Tests> named(List<Selection> selections, boolean soak) {
+    List<Job.Tests> named(List<Selection> selections, boolean asSoak) {
         return inOrder(
-                divide("named", selections, soak ? SOAK : Map.of(), Plan::jvmOf, it -> rotation.seconds(it.type())));
+                divide("named", selections, asSoak ? SOAK : Map.of(), Plan::jvmOf, it -> soak.seconds(it.type())));
     }
 
     List<Job.Tests> gate(GateList list) {
         List<Job.Tests> jobs = new ArrayList<>(defaultTier());
-        for (String group : list.budgets().keySet()) {
+        for (String group : list.groups().keySet()) {
             Map<Selection, Integer> costs = new LinkedHashMap<>();
             list.lines().stream()
                     .filter(line -> line.group().equals(group) && line.cost() > 0)
@@ -51,23 +51,17 @@ record Plan(List<TestClass> classes, Rotation rotation, Map<String, String> give
         return inOrder(jobs);
     }
 
-    /// Returns one JVM for each entry, in the given order. A failed entry keeps its seed, because another one could
-    /// hide the fault.
-    List<Job.Tests> soak(List<Rotation.Entry> entries) {
-        return entries.stream()
+    /// Returns one JVM for each entry.
+    List<Job.Tests> soak(List<Soak.Entry> entries) {
+        return inOrder(entries.stream()
                 .filter(it -> classes.contains(it.selection().type()))
-                .map(it -> {
-                    Job.Tests job = job("soak", List.of(it.selection()), SOAK, it.seconds());
-                    return it.status() == Rotation.Status.FAILED && it.seed().matches("-?[0-9]+")
-                            ? job.withSeed(it.seed())
-                            : job;
-                })
-                .toList();
+                .map(it -> job("soak", List.of(it.selection()), SOAK, it.seconds()))
+                .toList());
     }
 
     /// Orders jobs so that the processors stay busy: the modules as they are built, then single classes from the
     /// longest, and finally those that run alone.
-    static List<Job.Tests> inOrder(List<Job.Tests> jobs) {
+    private static List<Job.Tests> inOrder(List<Job.Tests> jobs) {
         return jobs.stream()
                 .sorted(comparing(Job.Tests::runsAlone)
                         .thenComparingInt(it -> it.hasOneClass() ? -it.seconds() : Integer.MIN_VALUE))

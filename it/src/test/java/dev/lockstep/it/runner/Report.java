@@ -6,8 +6,6 @@ import static java.util.stream.Collectors.summingLong;
 
 import dev.lockstep.it.runner.Result.Outcome;
 import dev.lockstep.it.runner.Result.Verdict;
-import dev.lockstep.it.runner.Rotation.Entry;
-import dev.lockstep.it.runner.Rotation.Status;
 import java.io.IOException;
 import java.io.PrintStream;
 import java.nio.charset.StandardCharsets;
@@ -22,7 +20,6 @@ import java.util.stream.Stream;
 record Report(PrintStream out, List<Result> results) {
     private static final int DETAIL_LINES = 60;
     private static final int SUMMARY_CHARACTERS = 500;
-    private static final int ENTRIES_SHOWN = 10;
 
     static String progress(Result result) {
         return "%-6s %4.0f s, CPU %4.0f s  %s%s%s"
@@ -94,52 +91,27 @@ record Report(PrintStream out, List<Result> results) {
                 .toList();
     }
 
-    /// Prints the CPU time of each group. A slow machine fails nothing, so an excess is only marked.
-    void printBudgets(Map<String, Integer> budgets, double machineCpuSeconds) {
-        out.printf("%-20s %6s %6s%n", "CPU seconds", "used", "budget");
+    /// Prints the CPU time of each group beside its recorded cost. A slow machine fails nothing, so an excess of the
+    /// budget is only reported.
+    void printCosts(GateList list, double machineCpuSeconds) {
+        out.printf("%-20s %6s %6s%n", "CPU seconds", "used", "listed");
         double rest = machineCpuSeconds;
-        for (Map.Entry<String, Integer> group : budgets.entrySet()) {
+        for (String group : list.groups().keySet()) {
             double used = results.stream()
-                    .filter(it -> it.job().group().equals(group.getKey()))
+                    .filter(it -> it.job().group().equals(group))
                     .mapToDouble(Result::cpuSeconds)
                     .sum();
-            printBudget(group.getKey(), used, group.getValue());
+            out.printf("%-20s %6.0f %6d%n", group, used, list.cost(group));
             rest -= used;
         }
         out.printf("%-20s %6.0f%n", "other processes", Math.max(0, rest));
-        printBudget(
+        out.printf(
+                "%-20s %6.0f %6d  %s the budget of %d%n%n",
                 "total",
                 machineCpuSeconds,
-                budgets.values().stream().mapToInt(it -> it).sum());
-        out.println();
-    }
-
-    private void printBudget(String name, double used, int budget) {
-        out.printf("%-20s %6.0f %6d%s%n", name, used, budget, Math.round(used) > budget ? "  over budget" : "");
-    }
-
-    /// Prints the entries that have failed, were repeated or are overdue.
-    void printRotation(List<Entry> queue, List<String> latestCommits) {
-        for (Entry entry : queue) {
-            if (entry.status() == Status.FAILED || entry.status() == Status.FLAKY) {
-                out.printf(
-                        "%s in it/runs.txt: %s, on %s with seed %s%n",
-                        entry.status() == Status.FAILED ? "Failing" : "Flaky",
-                        entry.selection(),
-                        entry.commit(),
-                        entry.seed());
-            }
-        }
-        List<Entry> overdue =
-                queue.stream().filter(it -> it.isOverdue(latestCommits)).toList();
-        out.printf(
-                "Overdue in it/runs.txt: %d of %d entries have not run in the last %d commits.%n",
-                overdue.size(), queue.size(), Rotation.OVERDUE_COMMITS);
-        overdue.stream().limit(ENTRIES_SHOWN).forEach(it -> out.println("  " + it.selection()));
-        if (overdue.size() > ENTRIES_SHOWN) {
-            out.printf(
-                    "  and %d more, which `./verify --next MINUTES` runs in turns%n", overdue.size() - ENTRIES_SHOWN);
-        }
+                list.cost(),
+                machineCpuSeconds > GateList.BUDGET ? "over" : "within",
+                GateList.BUDGET);
     }
 
     /// Writes the seconds of each test method, from the longest.

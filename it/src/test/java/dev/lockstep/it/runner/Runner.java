@@ -9,7 +9,6 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
-import java.util.Set;
 import java.util.TreeMap;
 import java.util.stream.Stream;
 
@@ -21,18 +20,14 @@ final class Runner {
     private enum Tier {
         DEFAULT,
         GATE,
-        NEXT,
         ALL,
         SOAK
     }
 
-    /// The properties that leave an entry of the rotation complete. With any other, its result is not recorded.
-    private static final Set<String> NEUTRAL = Set.of("lockstep.seed", "lockstep.timeout", "lockstep.parallel");
-
     private final Path root = Path.of("").toAbsolutePath();
     private final Tier tier = Tier.valueOf(option("tier").toUpperCase(Locale.ROOT));
     private final List<TestClass> classes = TestClass.findAll(root);
-    private final Rotation rotation = new Rotation(root.resolve("it/runs.txt"), classes);
+    private final Soak soak = new Soak(root.resolve("it/durations.txt"), classes);
     private final Map<String, String> properties = new TreeMap<>();
     private final List<String> maven;
 
@@ -62,27 +57,26 @@ final class Runner {
     }
 
     private boolean run() throws IOException, InterruptedException {
+        if (!option("list").isEmpty()) {
+            listSoak();
+            return true;
+        }
         double cpuBefore = JobProcess.machineCpuSeconds();
         List<Job.Tests> tests = tests();
         int parallel = Integer.parseInt(properties.getOrDefault("lockstep.parallel", "" + Scheduler.PARALLEL_CLASSES));
         // A user who lengthens the tests also sets their time-out.
         Duration grace = properties.containsKey("lockstep.timeout") ? Duration.ofDays(30) : Duration.ofMinutes(35);
-        Scheduler scheduler =
-                new Scheduler(Files.createDirectories(root.resolve("target/logs")), parallel, grace, this::accept);
+        Scheduler scheduler = new Scheduler(
+                Files.createDirectories(root.resolve("target/logs")),
+                parallel,
+                grace,
+                result -> System.out.println(Report.progress(result)));
         System.out.println("Building and testing. Each job prints a line when it ends; the logs are in target/logs.");
         scheduler.startAll(steps());
         scheduler.startAll(tests.stream().filter(it -> !it.hasOneClass()).toList());
         scheduler.awaitBuild();
         scheduler.startAll(checks());
-        if (tier == Tier.NEXT) {
-            scheduler.startWithin(Duration.ofMinutes(Long.parseLong(option("minutes"))), tests).stream()
-                    .limit(5)
-                    .forEach(it -> System.out.printf(
-                            "Due, but too long for the remaining time: %s needs %d min.%n",
-                            it.name(), Math.ceilDiv(it.seconds(), 60)));
-        } else {
-            scheduler.startAll(tests.stream().filter(Job.Tests::hasOneClass).toList());
-        }
+        scheduler.startAll(tests.stream().filter(Job.Tests::hasOneClass).toList());
         return report(scheduler.finish(), JobProcess.machineCpuSeconds() - cpuBefore);
     }
 
@@ -118,7 +112,7 @@ final class Runner {
     private List<Job.Tests> tests() throws IOException {
         List<String> omitted = words("omitted");
         Plan plan = new Plan(
-                classes.stream().filter(it -> !omitted.contains(it.name())).toList(), rotation, properties);
+                classes.stream().filter(it -> !omitted.contains(it.name())).toList(), soak, properties);
         if (!option("named").isEmpty()) {
             words("named").forEach(name -> required.add(Selection.parseExisting(name, classes)));
             return plan.named(required.stream().flatMap(List::stream).toList(), tier == Tier.SOAK);
@@ -130,12 +124,25 @@ final class Runner {
                 list.lines().forEach(line -> required.add(line.selections()));
                 yield plan.gate(list);
             }
-            case NEXT -> plan.soak(rotation.queue());
             case ALL -> plan.all();
-            case SOAK ->
-                Plan.inOrder(plan.soak(
-                        rotation.part(Integer.getInteger("verify.part", 1), Integer.getInteger("verify.parts", 1))));
+            case SOAK -> plan.soak(soakEntries());
         };
+    }
+
+    private List<Soak.Entry> soakEntries() throws IOException {
+        return option("shard").isEmpty() ? soak.entries() : soak.entries(Soak.Shard.parse(option("shard")));
+    }
+
+    private void listSoak() throws IOException {
+        List<Soak.Entry> entries = soakEntries();
+        entries.forEach(it -> System.out.printf("%4d %s%n", it.seconds(), it.selection()));
+        System.out.printf(
+                "%s: %d entries, about %d min after the build%n",
+                title(), entries.size(), Math.ceilDiv(Soak.duration(entries), 60));
+    }
+
+    private String title() {
+        return option("title") + (option("shard").isEmpty() ? "" : ", shard " + Soak.Shard.parse(option("shard")));
     }
 
     /// Returns the default tier, and the test of the architecture's rules, which is too slow for that tier.
@@ -147,29 +154,25 @@ final class Runner {
         return jobs;
     }
 
-    private void accept(Result result) {
-        System.out.println(Report.progress(result));
-        if (isRecorded() && result.job() instanceof Job.Tests tests) {
-            rotation.record(
-                    tests.selections().getFirst(),
-                    result,
-                    option("commit"),
-                    tests.properties().getOrDefault("lockstep.seed", "1"));
+    /// Requires a test of each entry that has run, because a batch may name cases that no longer exist.
+    private void requireSoakEntries(List<Result> results) {
+        if (properties.containsKey(Plan.EXCLUDED) || properties.containsKey("lockstep.cases")) {
+            return;
         }
-    }
-
-    /// A part of the soak is not recorded, because new costs would move classes between the parts.
-    private boolean isRecorded() {
-        return (tier == Tier.NEXT || tier == Tier.SOAK)
-                && option("named").isEmpty()
-                && option("part").isEmpty()
-                && NEUTRAL.containsAll(properties.keySet());
+        for (Result result : results) {
+            if (result.job() instanceof Job.Tests tests) {
+                required.add(tests.selections());
+            }
+        }
     }
 
     private boolean report(List<Result> results, double machineCpuSeconds) throws IOException {
         Report report = new Report(System.out, results);
         report.writeDurations(root.resolve("target/test-durations.txt"));
         report.printFailures();
+        if (tier == Tier.SOAK && option("named").isEmpty()) {
+            requireSoakEntries(results);
+        }
         List<String> missing = required.stream()
                 .flatMap(it -> report.missing(it).stream())
                 .distinct()
@@ -182,21 +185,11 @@ final class Runner {
         missing.forEach(it ->
                 System.out.println("FAILED: no test has run for " + it + ". Check its name, its tier and the build."));
         if (tier == Tier.GATE) {
-            report.printBudgets(gateList().budgets(), machineCpuSeconds);
-        }
-        if (tier == Tier.GATE || isRecorded()) {
-            report.printRotation(rotation.queue(), words("commits"));
-        }
-        if (tier == Tier.NEXT || tier == Tier.SOAK) {
-            System.out.println(
-                    isRecorded()
-                            ? "The results are in it/runs.txt; commit that file."
-                            : "The results are not recorded in it/runs.txt, because options have changed what runs.");
+            report.printCosts(gateList(), machineCpuSeconds);
         }
         System.out.print(option("notes"));
         report.printFailureSummary();
-        report.printTotals(
-                option("title"), Instant.now().getEpochSecond() - Long.parseLong(option("began")), missing.size());
+        report.printTotals(title(), Instant.now().getEpochSecond() - Long.parseLong(option("began")), missing.size());
         return missing.isEmpty() && results.stream().allMatch(Result::passed);
     }
 

@@ -62,33 +62,11 @@ final class Scheduler {
         }
     }
 
-    /// Waits for the running jobs, and then starts those that are expected to end within the given time.
-    ///
-    /// @return the jobs that were passed over for a later one
-    List<Job.Tests> startWithin(Duration time, List<Job.Tests> jobs) throws IOException, InterruptedException {
-        awaitAll();
-        Instant end = Instant.now().plus(time);
-        List<Job.Tests> omitted = new ArrayList<>();
-        int passedOver = 0;
-        for (Job.Tests job : jobs) {
-            // The additional second admits a job that needs exactly the given time.
-            Instant latest = end.minusSeconds(job.seconds() - 1L);
-            while (!hasCapacity(job) && Instant.now().isBefore(latest)) {
-                collect();
-            }
-            if (Instant.now().isBefore(latest) && awaitModule(job.module())) {
-                start(job);
-                passedOver = omitted.size();
-            } else {
-                omitted.add(job);
-            }
-        }
-        return omitted.subList(0, passedOver);
-    }
-
     /// Waits for all jobs, repeats the first classes that have timed out one at a time, and returns the results.
     List<Result> finish() throws IOException, InterruptedException {
-        awaitAll();
+        while (!running.isEmpty()) {
+            collect();
+        }
         int repetitions = 0;
         for (int index = 0; index < results.size(); index++) {
             for (String type : results.get(index).timedOutClasses()) {
@@ -132,12 +110,6 @@ final class Scheduler {
         }
     }
 
-    private void awaitAll() throws IOException, InterruptedException {
-        while (!running.isEmpty()) {
-            collect();
-        }
-    }
-
     private boolean hasCapacity(Job job) {
         return running.isEmpty() || running.stream().mapToInt(this::weight).sum() + weight(job) <= capacity;
     }
@@ -161,7 +133,8 @@ final class Scheduler {
     }
 
     private Path newLog(Job job) {
-        return logs.resolve("%03d-%s.log".formatted(++started, job.name().split(" ", 2)[0]));
+        return logs.resolve(
+                "%03d-%s.log".formatted(++started, job.name().split(" ", 2)[0].replace('/', '-')));
     }
 
     /// Takes the result of a job, if one ends within half a second.

@@ -133,15 +133,24 @@ class SchedulerTest {
     }
 
     @Test
-    void a_job_that_does_not_fit_into_the_time_leaves_it_to_the_next() throws Exception {
-        Job.Tests fitting = new Job.Tests("", job("reads").selections(), Map.of("lockstep.cases", "right"), 60);
-        Job.Tests longer = new Job.Tests("", fitting.selections(), Map.of(), 700);
-        assertEquals(List.of(longer), scheduler.startWithin(Duration.ofMinutes(10), List.of(longer, fitting)));
-        List<Result> results = scheduler.finish();
-        assertEquals(List.of(fitting), results.stream().map(Result::job).toList());
-        assertTrue(results.getFirst().passed());
-        assertEquals(1, results.getFirst().outcomes().size());
-        assertTrue(results.getFirst().cpuSeconds() > 0);
+    void a_job_receives_its_properties_and_is_measured() throws Exception {
+        Result result = run(new Job.Tests("", job("reads").selections(), Map.of("lockstep.cases", "right"), 0))
+                .getFirst();
+        assertTrue(result.passed());
+        assertEquals(1, result.outcomes().size());
+        assertTrue(result.cpuSeconds() > 0);
+    }
+
+    @Test
+    void the_job_of_a_nested_module_is_named_by_its_path() throws Exception {
+        Path nested = Path.of("colo/pair").toAbsolutePath();
+        List<Selection> two =
+                List.of(Selection.of(new TestClass(nested, "ATest")), Selection.of(new TestClass(nested, "BTest")));
+        String name = new Job.Tests(Plan.UNIT, two, Map.of(), 0).name();
+        assertEquals("colo/pair (unit)", name);
+        assertEquals(
+                module.resolve("001-colo-pair.log"),
+                run(new Job.Step(name, "", List.of("true"))).getFirst().log());
     }
 
     @Test

@@ -12,7 +12,7 @@ import java.util.stream.Stream;
 
 /// A top-level test class, with the directory of its module and its full name.
 record TestClass(Path module, String name) {
-    private static final String SOURCES = "src/test/java";
+    static final String SOURCES = "src/test/java";
 
     /// Returns the classes named `*Test` or `*IT`, in the order in which their modules are built.
     static List<TestClass> findAll(Path root) throws IOException {
@@ -39,6 +39,14 @@ record TestClass(Path module, String name) {
         return name.replace("dev.lockstep.", "");
     }
 
+    String simpleName() {
+        return name.substring(name.lastIndexOf('.') + 1);
+    }
+
+    Path source() {
+        return module.resolve(SOURCES, name.replace('.', '/') + ".java");
+    }
+
     boolean isSystemTest() {
         return name.endsWith("IT");
     }
@@ -49,8 +57,7 @@ record TestClass(Path module, String name) {
             return false;
         }
         try {
-            return Files.readString(module.resolve(SOURCES, name.replace('.', '/') + ".java"))
-                    .contains("\n@Isolated");
+            return Files.readString(source()).contains("\n@Isolated");
         } catch (IOException e) {
             throw new UncheckedIOException(e);
         }

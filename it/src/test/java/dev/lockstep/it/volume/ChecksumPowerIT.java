@@ -56,6 +56,8 @@ import org.junit.jupiter.api.io.TempDir;
 /// The hosts must report exactly those blocks: a write that has lost its checksum is not damage.
 ///
 /// `-Dlockstep.powerCuts=N` sets the number of cuts, of which each host's counts as one.
+///
+/// `-Dlockstep.powerCuts=N` sets how often a host loses power.
 @NeedsRoot
 class ChecksumPowerIT {
     private static final int CUTS = Integer.getInteger("lockstep.powerCuts", Rounds.isSoak() ? 100 : 4);
@@ -74,7 +76,9 @@ class ChecksumPowerIT {
     @RegisterExtension
     final DriveCluster cluster = new DriveCluster();
 
-    private final Random random = new Random(Seeds.get());
+    /// Each batch of `it/durations.txt` has other writes and cuts.
+    private final Random random = new Random(Seeds.get() + (Long.getLong("lockstep.batch", 1) - 1) * 100_000);
+
     private final ExecutorService background = Executors.newCachedThreadPool();
     private final List<Volume> volumes = new ArrayList<>();
 

@@ -18,7 +18,12 @@ import org.jspecify.annotations.Nullable;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// Runs [QuorumHistory]s with consecutive seeds. `-Dlockstep.quorumHistories=N` sets their number.
+/// Runs [QuorumHistory]s with consecutive seeds. `-Dlockstep.quorumHistories=N` sets their number, so add
+/// `-Dlockstep.quorumHistories=1` to the seed of a failed history to repeat it.
+///
+/// Each move declares whether it permits a failed request, a refused start, `--force` or `--prefer`. Any other fails
+/// the
+/// history as a false alarm. Two controls plant a refusal and a loss, and each must break its own [Invariant].
 class QuorumHistoryTest {
     private static final int CONTROL_HISTORIES_MAX = 100;
 

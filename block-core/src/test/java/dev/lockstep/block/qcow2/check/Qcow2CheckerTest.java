@@ -37,7 +37,7 @@ import org.junit.jupiter.api.io.TempDir;
 @NeedsPeers
 @Order(1)
 class Qcow2CheckerTest {
-    private static final int ROUNDS = Rounds.of("lockstep.check.rounds", 10);
+    private static final int ROUNDS = Rounds.of(10);
 
     @TempDir
     private Path directory;

@@ -42,7 +42,7 @@ class ReplicationHistoryTest {
     @Test
     @Slow
     void no_acknowledged_write_is_lost_in_many_histories_with_hung_links() {
-        run(Rounds.of("lockstep.coloHistories", 300), true);
+        run(Rounds.of(300), true);
     }
 
     private static void run(int histories, boolean hangs) {

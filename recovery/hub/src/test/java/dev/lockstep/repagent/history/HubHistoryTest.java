@@ -26,7 +26,11 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.io.TempDir;
 
-/// Runs [HubHistory]s. `-Dlockstep.hubHistories=N` sets their number, and `-Dlockstep.seed=N` the first one's seed.
+/// Runs [HubHistory]s. `-Dlockstep.hubHistories=N` sets their number, and `-Dlockstep.seed=N` the first one's seed. To
+/// repeat a failed history, also pass its number of moves as `-Dlockstep.hubMoves=N`.
+///
+/// Each move declares whether it permits a request for `hub accept`, and any other request fails the history. Two
+/// controls plant a refusal and a loss, and each must break its own [Invariant].
 class HubHistoryTest {
     /// A history mostly waits for its clock.
     private static final int CONCURRENT = 3;

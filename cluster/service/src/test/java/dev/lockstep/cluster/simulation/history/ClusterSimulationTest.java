@@ -17,7 +17,7 @@ import org.junit.jupiter.api.Timeout;
 /// Runs random histories of the real cluster services. `docs/design/simulation.md` explains how to repeat one.
 @Slow
 class ClusterSimulationTest {
-    /// The first history of seed 1 is history 1. Each batch of `it/runs.txt` has other histories.
+    /// The first history of seed 1 is history 1. Each batch of `it/durations.txt` has other histories.
     static final long FIRST = 1 + (Seeds.get() - 1) * 1_000_000 + (Long.getLong("lockstep.batch", 1) - 1) * 100_000;
 
     /// The rarest move succeeds in about 2 % of the histories, so a smaller batch may lack it by chance.

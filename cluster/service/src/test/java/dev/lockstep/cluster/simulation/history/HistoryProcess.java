@@ -145,7 +145,7 @@ final class HistoryProcess {
             trace.clear();
             Set<String> moves = new TreeSet<>();
             String failure = runHistory(seed, trace, moves);
-            if (!failure.isEmpty() || Boolean.getBoolean("lockstep.trace")) {
+            if (!failure.isEmpty()) {
                 Files.write(Files.createDirectories(TRACES).resolve(seed + ".log"), trace);
             }
             System.out.printf(

@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Seeds;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.guest.GuestCalls;
@@ -80,7 +81,7 @@ final class GuestSite {
 
     /// Runs a scenario that begins without a guest. `-Dlockstep.seed` gives it another order of events.
     static void runEmpty(Scenario scenario) throws IOException {
-        Site.run(Long.getLong("lockstep.seed", 1), 3, cluster -> {
+        Site.run(Seeds.get(), 3, cluster -> {
             GuestSite site = new GuestSite(cluster);
             scenario.run(site);
             site.awaitHealthy();
