@@ -125,7 +125,6 @@ public final class LocalFailure {
             t.act(new Action.FailRemote(Optional.empty(), reason));
         }
 
-        t.peer.session = Optional.empty();
-        t.peer.connected = false;
+        t.peer.endSession();
     }
 }

@@ -28,7 +28,8 @@ import java.util.Optional;
 /// The part of a node's state that both protocols have.
 ///
 /// All fields hold immutable values, except [#peer], which is copied with the state. Only a [Transition] changes them,
-/// on its own copy.
+/// on its own copy. The invariants beside the fields hold between steps, and [#assertInvariants] checks them at the
+/// end of each.
 public abstract class NodeState implements ReplicaState, Cloneable {
     /// A local disk failure.
     ///
@@ -47,10 +48,11 @@ public abstract class NodeState implements ReplicaState, Cloneable {
     public Role role;
     public State state;
 
-    /// The record that was last asked to be stored.
+    /// The record that was last asked to be stored. It is never removed, and a node that is running or syncing has one.
     public Optional<DurableRecord> record;
 
-    /// The record that is known to be on stable storage. It differs from [#record] during a store.
+    /// The record that is known to be on stable storage. It differs from [#record] during a store, and is empty
+    /// while there is no record.
     public Optional<DurableRecord> durable;
 
     public DiskIdentity diskIdentity;
@@ -61,7 +63,7 @@ public abstract class NodeState implements ReplicaState, Cloneable {
     public Optional<DiskFailure> diskFailure = Optional.empty();
 
     /// Whether the disk is damaged, and the node has not yet stored that as an idle secondary. A primary that keeps its
-    /// role keeps this too.
+    /// role keeps this too. It implies a [#record].
     public boolean damaged;
 
     /// Whether an earlier process, or an earlier role, left the record open, so that the writes in flight
@@ -75,7 +77,8 @@ public abstract class NodeState implements ReplicaState, Cloneable {
     /// Secondary: whether a failed flush may have dropped writes of the session.
     public boolean lostUnflushedWrites;
 
-    /// Secondary: whether `--force` allows a primary to overwrite what only this disk holds.
+    /// Secondary: whether `--force` allows a primary to overwrite what only this disk holds. A session or a change of
+    /// role ends that, so it is false in a session and on a primary.
     public boolean allowOverwrite;
 
     /// Whether clients depend on this node: connections to its export, or hosts that poll it for the volume.
@@ -92,7 +95,8 @@ public abstract class NodeState implements ReplicaState, Cloneable {
     /// The ticket of the store that makes [#storedOwner] durable, or 0 if it is.
     public long ownerStore;
 
-    /// Primary: the `Acquire` orders that wait for the store and for the secondary's confirmation.
+    /// Primary: the `Acquire` orders that wait for the store and for the secondary's confirmation. While there are
+    /// any, there is an [#owner].
     public List<Long> ownerRequests = List.of();
 
     /// Secondary: the replies that wait for a store.
@@ -117,9 +121,10 @@ public abstract class NodeState implements ReplicaState, Cloneable {
 
     public Operation operation = new Operation.Idle();
 
-    /// The events that wait for the operation to end.
+    /// The events that wait for the operation to end, oldest first.
     public List<Event> deferred = List.of();
 
+    /// The last fault, for the status. A node that has failed always has one.
     public Optional<String> error = Optional.empty();
 
     /// When the last [Event.Clock] came.
@@ -128,6 +133,7 @@ public abstract class NodeState implements ReplicaState, Cloneable {
     /// When the last checkpoint or sweep began.
     public long checkpointNanos;
 
+    /// The last number that was given to a long action or a call. The numbers begin at 1, so 0 stands for none.
     public long tickets;
 
     protected NodeState(Settings settings, Nonce incarnation, Role role, State state, StoredState stored, long nanos) {
@@ -203,6 +209,29 @@ public abstract class NodeState implements ReplicaState, Cloneable {
         } catch (CloneNotSupportedException e) {
             throw new AssertionError(e);
         }
+    }
+
+    /// Asserts what the comments of the fields state.
+    protected void assertInvariants() {
+        assert record.isPresent() || (state != State.RUNNING && state != State.SYNCING) : state + " without a record";
+        assert record.isPresent() || durable.isEmpty() : "a durable record that was never stored";
+        assert record.isPresent() || !damaged : "damage without a record";
+        assert !allowOverwrite || (role == Role.SECONDARY && peer.session.isEmpty()) : "--force has outlived its use";
+        assert owner.isPresent() || ownerRequests.isEmpty() : "orders wait for no owner";
+        assert error.isPresent() || state != State.FAILED : "failed without an error";
+        peer.assertInvariants();
+        secondaries().forEach(PeerState::assertInvariants);
+    }
+
+    /// Notes that the record does not describe the disk, so that the write-intent bitmap does not either.
+    public void distrustDisk() {
+        diskIdentity = DiskIdentity.CHANGED;
+        lastSynced = Optional.empty();
+    }
+
+    /// Takes over the ownership that a peer has reported, if it is newer.
+    public void learnOwner(Optional<Ownership> reported) {
+        owner = Ownership.newer(owner, reported);
     }
 
     @Override

@@ -28,6 +28,11 @@ public class PeerState implements Cloneable {
         public static Attempt refusedAt(long nanos) {
             return new Attempt(0, nanos, true);
         }
+
+        /// Whether no attempt is in flight, and an interval has passed since the last one.
+        public boolean isDue(long nanos, long intervalNanos) {
+            return call == 0 && nanos - triedNanos >= intervalNanos;
+        }
     }
 
     /// The answer of a peer to a secondary that has no primary.
@@ -54,7 +59,8 @@ public class PeerState implements Cloneable {
     /// The session that the target is open for (secondary) or that writes go through (primary).
     public Optional<Nonce> session = Optional.empty();
 
-    /// Whether the peer is in the session and was heard within the heartbeat time-out.
+    /// Whether the peer is in the session and was heard within the heartbeat time-out. It implies
+    /// [#session] and [#everHeard]. The reverse does not hold: a secondary keeps the session of a silent primary.
     public boolean connected;
 
     /// The last test of the connections from the secondary to the primary. It may belong to an earlier session.
@@ -91,8 +97,32 @@ public class PeerState implements Cloneable {
 
     public Optional<Handover> handover = Optional.empty();
 
+    /// Enters a session. The message that begins it counts as a heartbeat.
+    public void beginSession(Nonce next, long nanos) {
+        session = Optional.of(next);
+        heard(nanos);
+    }
+
+    /// Leaves the session, if there is one.
+    public void endSession() {
+        session = Optional.empty();
+        connected = false;
+    }
+
+    /// Notes that the question for the peer's record has been sent. At most one is in flight.
+    public void probeSent(long call, long nanos) {
+        assert probe.call() == 0 : "a probe is in flight";
+        probe = Attempt.inFlight(call, nanos);
+    }
+
+    /// Notes that the question for the peer's record has been answered or has failed.
+    public void probeEnded(long nanos) {
+        probe = Attempt.waiting(nanos);
+    }
+
     /// Records a heartbeat or another message of the peer.
     public void heard(long nanos) {
+        assert session.isPresent() : "a heartbeat outside a session";
         connected = true;
         everHeard = true;
         heardNanos = nanos;
@@ -107,6 +137,11 @@ public class PeerState implements Cloneable {
     public boolean grantsLease(long nanos, Settings settings) {
         return session.isPresent()
                 && nanos - confirmedNanos < Math.min(settings.heartbeatTimeoutNanos(), heartbeatTimeoutNanos);
+    }
+
+    /// Asserts what the comments of the fields state.
+    void assertInvariants() {
+        assert !connected || (session.isPresent() && everHeard) : "connected without a session";
     }
 
     public PeerState copy() {

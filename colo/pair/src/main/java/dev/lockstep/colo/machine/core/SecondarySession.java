@@ -92,8 +92,7 @@ public final class SecondarySession {
         t.node.allowOverwrite = false;
         t.node.content = DiskContent.OWN;
         t.node.error = Optional.empty();
-        t.peer.session = Optional.of(join.session());
-        t.heard();
+        t.peer.beginSession(join.session(), t.nanos);
         t.act(new Action.OpenTarget(join.session(), saving));
         t.act(new Action.OpenGuest());
         t.become(full ? State.SYNCING : State.RUNNING, full ? "resync from the primary" : "connected");
@@ -111,8 +110,7 @@ public final class SecondarySession {
     /// Ends the session. The caller starts an [Action.Fence].
     public static void end(Transition<?> t, String reason) {
         withoutPrimary(t).ifPresent(next -> t.become(next, reason));
-        t.peer.connected = false;
-        t.peer.session = Optional.empty();
+        t.peer.endSession();
     }
 
     /// Handles a clock event, a heartbeat or the loss of the link, and returns why the primary is no longer connected

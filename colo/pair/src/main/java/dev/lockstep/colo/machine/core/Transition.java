@@ -97,6 +97,7 @@ public abstract class Transition<S extends NodeState> {
     protected abstract boolean mayAdvanceStamp();
 
     public Step end() {
+        node.assertInvariants();
         return new Step(node, actions);
     }
 
@@ -206,6 +207,11 @@ public abstract class Transition<S extends NodeState> {
         act(new Action.Ready());
     }
 
+    /// Begins an operation or its next stage, which waits for the outcome of its ticket.
+    public void await(Operation next) {
+        node.operation = next;
+    }
+
     public void idle() {
         node.operation = new Operation.Idle();
     }
@@ -244,6 +250,11 @@ public abstract class Transition<S extends NodeState> {
 
     public void warn(String reason) {
         act(new Action.Warn(reason));
+    }
+
+    /// Sets the error without logging it.
+    public void noteError(String reason) {
+        node.error = Optional.of(reason);
     }
 
     /// Sets the error, and logs it unless it is the current one.

@@ -183,12 +183,11 @@ final class MemberSession {
 
     private static void attach(MemberTransition t, MemberPeer member, Message.Joined joined) {
         Nonce session = member.join.orElseThrow().session();
-        member.session = Optional.of(session);
+        member.beginSession(session, t.nanos);
         member.regions = joined.marks().map(Diverged::regions);
         member.announced = member.admission().orElseThrow().membership().snapshots();
         member.force = false;
         member.error = Optional.empty();
-        member.heard(t.nanos);
         member.await(Stage.ATTACHING, t.start(ticket -> new Action.Attach(ticket, member.name, session)));
     }
 
@@ -284,8 +283,7 @@ final class MemberSession {
             t.act(new Action.FailRemote(member.session, reason));
             member.equalAtSwitchover = false;
         }
-        member.session = Optional.empty();
-        member.connected = false;
+        member.endSession();
         member.required = false;
         member.ownerCall = 0;
         member.announceCall = 0;
@@ -319,8 +317,7 @@ final class MemberSession {
         member.heartbeatTimeoutNanos = t.peer.heartbeatTimeoutNanos;
         member.required = true;
         member.await(Stage.EQUAL, 0);
-        t.peer.session = Optional.empty();
-        t.peer.connected = false;
+        t.peer.endSession();
         Sweep.expectMarks(t);
     }
 }

@@ -52,8 +52,8 @@ final class Acceptance {
         Optional<Identity> fresh = snapshot
                 ? Optional.of(t.record().identity()).filter(_ -> !hasCheckpoint)
                 : Optional.of(join.identity()).filter(_ -> saving);
-        t.node.operation = new Accepting(
-                Stage.FENCING, SecondarySide.fence(t, "a new session begins"), requester, join, next, fresh, snapshot);
+        t.await(new Accepting(
+                Stage.FENCING, SecondarySide.fence(t, "a new session begins"), requester, join, next, fresh, snapshot));
     }
 
     private static boolean isConsistent(PairState node) {
@@ -93,7 +93,7 @@ final class Acceptance {
 
     static void advance(PairTransition t, Accepting operation) {
         switch (operation.stage()) {
-            case FENCING -> t.node.operation = operation.at(Stage.DRAINING, t.drain(operation.fresh()));
+            case FENCING -> t.await(operation.at(Stage.DRAINING, t.drain(operation.fresh())));
             case DRAINING -> {
                 // The primary has this process's time-out, and has waited out the lease of any predecessor.
                 t.node.formerLeaseNanos = 0;
@@ -108,7 +108,7 @@ final class Acceptance {
                 t.node.lastSynced = Optional.empty();
                 t.node.stamp = 0;
                 t.node.tampered = false;
-                t.node.operation = operation.at(Stage.STORING, t.store(operation.next()));
+                t.await(operation.at(Stage.STORING, t.store(operation.next())));
             }
             case STORING -> {
                 if (t.node.knowsDisk()) {
@@ -117,7 +117,7 @@ final class Acceptance {
                     // The record is inconsistent now, which is true of any disk. Naming this one lets the resync
                     // resume.
                     t.node.diskIdentity = DiskIdentity.SAME;
-                    t.node.operation = operation.at(Stage.STORING, t.store(operation.next()));
+                    t.await(operation.at(Stage.STORING, t.store(operation.next())));
                 }
             }
         }

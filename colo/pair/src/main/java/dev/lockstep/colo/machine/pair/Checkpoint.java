@@ -82,9 +82,10 @@ final class Checkpoint {
     static void begin(PairTransition t, Requester requester) {
         t.node.checkpointNanos = t.nanos;
         Checkpointing operation = new Checkpointing(Stage.DOUBTING, 0, requester, false, t.nanos, t.nanos);
-        t.node.operation = t.record().standing() == Standing.ALONE
-                ? operation.at(Stage.FLUSHING, t.start(Action.Flush::new))
-                : operation.at(Stage.DOUBTING, t.store(t.record().as(Standing.CHECKPOINTING)));
+        t.await(
+                t.record().standing() == Standing.ALONE
+                        ? operation.at(Stage.FLUSHING, t.start(Action.Flush::new))
+                        : operation.at(Stage.DOUBTING, t.store(t.record().as(Standing.CHECKPOINTING))));
     }
 
     /// Begins a checkpoint of a stopped guest. The record stays in doubt from one such checkpoint to the
@@ -92,9 +93,10 @@ final class Checkpoint {
     static void beginWithMemory(PairTransition t, Requester requester) {
         t.node.checkpointNanos = t.nanos;
         Checkpointing operation = new Checkpointing(Stage.DOUBTING, 0, requester, true, t.nanos, t.nanos);
-        t.node.operation = t.record().standing() == Standing.CHECKPOINTING
-                ? operation.at(Stage.DRAINING, t.drain(Optional.empty()))
-                : operation.at(Stage.DOUBTING, t.store(t.record().as(Standing.CHECKPOINTING)));
+        t.await(
+                t.record().standing() == Standing.CHECKPOINTING
+                        ? operation.at(Stage.DRAINING, t.drain(Optional.empty()))
+                        : operation.at(Stage.DOUBTING, t.store(t.record().as(Standing.CHECKPOINTING))));
     }
 
     /// Handles the outcome of the action or call that a checkpoint waits for.
@@ -118,12 +120,11 @@ final class Checkpoint {
 
     private static void advance(PairTransition t, Checkpointing operation) {
         switch (operation.stage()) {
-            case DOUBTING -> t.node.operation = operation.at(Stage.FLUSHING, t.start(Action.Flush::new));
-            case FLUSHING -> t.node.operation = operation.at(Stage.DRAINING, t.drain(Optional.empty()));
+            case DOUBTING -> t.await(operation.at(Stage.FLUSHING, t.start(Action.Flush::new)));
+            case FLUSHING -> t.await(operation.at(Stage.DRAINING, t.drain(Optional.empty())));
             case DRAINING -> {
                 if ((t.settings.arbitrated() || PeerLoss.holdsOnSilence(t.node)) && !t.sharesHistory()) {
-                    t.node.operation =
-                            operation.at(Stage.SHARING, t.store(t.record().as(Standing.CHECKPOINTING)));
+                    t.await(operation.at(Stage.SHARING, t.store(t.record().as(Standing.CHECKPOINTING))));
                 } else {
                     send(t, operation);
                 }
@@ -148,8 +149,7 @@ final class Checkpoint {
                 record.epoch() + 1,
                 operation.withMemory()));
         long first = operation.stage() == Stage.SENT ? operation.firstSentNanos() : t.nanos;
-        t.node.operation =
-                new Checkpointing(Stage.SENT, call, operation.requester(), operation.withMemory(), first, t.nanos);
+        t.await(new Checkpointing(Stage.SENT, call, operation.requester(), operation.withMemory(), first, t.nanos));
     }
 
     private static void replied(PairTransition t, Checkpointing operation, Message.Reply reply) {
@@ -164,8 +164,7 @@ final class Checkpoint {
         }
         t.node.peerBuffers = t.node.peerBuffers.map(BufferUse::emptied);
         Standing standing = operation.withMemory() ? Standing.CHECKPOINTING : Standing.PAIRED;
-        t.node.operation =
-                operation.at(Stage.STORING, t.storeInSync(t.record().at(epoch).as(standing)));
+        t.await(operation.at(Stage.STORING, t.storeInSync(t.record().at(epoch).as(standing))));
     }
 
     /// Repeats an unanswered request, and gives the secondary up after the I/O time-out.

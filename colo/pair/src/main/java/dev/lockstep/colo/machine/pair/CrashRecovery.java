@@ -2,7 +2,6 @@ package dev.lockstep.colo.machine.pair;
 
 import dev.lockstep.colo.machine.Lineage;
 import dev.lockstep.colo.machine.Message;
-import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.Standing;
 import dev.lockstep.colo.machine.Timing;
 import dev.lockstep.colo.machine.core.Stamps;
@@ -12,6 +11,10 @@ import dev.lockstep.colo.machine.core.Stamps;
 /// The primary keeps the role, and copies the blocks that its write-intent bitmap marks back from the secondary before
 /// it serves. If that would take long, or an arbiter decides on the roles anyway, it hands over to a secondary that can
 /// serve its clients. A disk that another program may have changed after the crash is copied back whole.
+///
+/// The restart races with the secondary's heartbeat time-out. A secondary that has not noticed the crash yet is still
+/// connected to the old process, and rejects every join. A failed join is therefore no reason to serve without the
+/// peer's writes, until that time-out and [Timing#REJOIN_NANOS] have passed.
 final class CrashRecovery {
     /// About as much as a link carries in the time of a failover.
     private static final long QUICK_COPY_BYTES = 256L << 20;
@@ -30,45 +33,47 @@ final class CrashRecovery {
     static boolean isFollowedBy(PairTransition t, Message.Known peer) {
         return peer.record()
                 .filter(theirs -> theirs.standing() == Standing.FOLLOWING)
-                .filter(theirs -> theirs.identity()
-                        .generation()
-                        .equals(t.record().identity().generation()))
+                .filter(theirs -> t.isOwnGeneration(theirs.identity().generation()))
                 .isPresent();
     }
 
     /// Whether this node asks its peer to take over.
     static boolean handsOver(PairTransition t, Message.Known peer) {
+        if (!mayLackWritesOf(t, peer) || !peer.details().wantsRole()) {
+            return false;
+        }
         // A standby guest would be lost in a new session, so that handover is repeated.
         boolean givenUp = t.node.takeOverRefused && t.node.forwardsClients();
-        return mayLackWritesOf(t, peer)
-                && !givenUp
-                && !prefersToCopyBack(t, peer)
-                && peer.details().wantsRole();
+        return !givenUp && !prefersToCopyBack(t, peer);
     }
 
     private static boolean prefersToCopyBack(PairTransition t, Message.Known peer) {
-        return !t.settings.arbitrated()
-                && t.node.forwardsClients()
-                && !t.node.tampered
-                && t.node.markedBytesAtStart <= QUICK_COPY_BYTES
-                && copiesBack(t, peer)
-                && !hasGivenUpJoining(t, peer);
+        if (t.settings.arbitrated() || !t.node.forwardsClients()) {
+            return false;
+        }
+        boolean isQuick = !t.node.tampered && t.node.markedBytesAtStart <= QUICK_COPY_BYTES;
+        return isQuick && copiesBack(t, peer) && !hasGivenUpJoining(t, peer);
     }
 
     /// Whether this node joins its peer before it serves. A peer that has crashed too has no newer writes to keep,
     /// but its copy is the only evidence against damage in the marked regions.
     static boolean joinsBeforeServing(PairTransition t, Message.Known peer) {
-        return copiesBack(t, peer)
-                ? !hasGivenUpJoining(t, peer)
-                : mayLackWritesOf(t, peer) && t.node.lastSynced.isPresent() && peer.sameDisk() && !t.node.resumeFailed;
+        if (copiesBack(t, peer)) {
+            return !hasGivenUpJoining(t, peer);
+        }
+        boolean mayCompareMarkedRegions = t.node.hasResyncBitmap() && peer.sameDisk();
+        return mayLackWritesOf(t, peer) && mayCompareMarkedRegions && !t.node.resumeFailed;
     }
 
     /// Whether this node copies blocks back from its peer in the next join.
     static boolean copiesBack(PairTransition t, Message.Known peer) {
-        return mayLackWritesOf(t, peer)
-                && (t.node.tampered
-                        ? hasFlushedWrites(t, peer)
-                        : t.node.lastSynced.isPresent() && peer.details().upToDate());
+        if (!mayLackWritesOf(t, peer)) {
+            return false;
+        }
+        if (t.node.tampered) {
+            return hasFlushedWrites(t, peer);
+        }
+        return t.node.hasResyncBitmap() && peer.details().upToDate();
     }
 
     /// Whether the secondary of the last session, which may have crashed too, was neither changed nor restored.
@@ -76,17 +81,15 @@ final class CrashRecovery {
         return peer.sameDisk() && Stamps.of(peer) != 0 && !Lineage.isBehind(Stamps.of(peer), t.node.stamp);
     }
 
-    /// Whether joins have failed for so long that this node serves without the peer's writes. The peer rejects them
-    /// until it has noticed the crash.
+    /// Whether joins have failed for so long that this node serves without the peer's writes.
     private static boolean hasGivenUpJoining(PairTransition t, Message.Known peer) {
         return t.node.resumeFailed && t.silentNanos() > peer.details().heartbeatTimeoutNanos() + Timing.REJOIN_NANOS;
     }
 
     /// Whether this node has crashed as the primary, and has acknowledged nothing without the peer.
     static boolean mayLackWritesOf(PairTransition t, Message.Known peer) {
-        return t.sharesHistory()
-                && t.record().role() == Role.PRIMARY
-                && t.record().open()
-                && isFollowedBy(t, peer);
+        boolean crashedWhilePaired =
+                t.sharesHistory() && t.node.wasPrimary() && t.record().open();
+        return crashedWhilePaired && isFollowedBy(t, peer);
     }
 }

@@ -86,7 +86,7 @@ enum FixedRole implements RolePolicy {
         t.abort(reason);
         PrimarySide.dropRemote(t, reason);
         t.degradeTo(State.DEGRADED, reason);
-        t.node.operation = new PairOperation.Resigning(t.send(Message.TakeOver.from(t.record())));
+        t.await(new PairOperation.Resigning(t.send(Message.TakeOver.from(t.record()))));
     }
 
     @Override

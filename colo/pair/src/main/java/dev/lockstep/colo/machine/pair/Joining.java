@@ -3,7 +3,6 @@ package dev.lockstep.colo.machine.pair;
 import dev.lockstep.colo.machine.Action;
 import dev.lockstep.colo.machine.Claim;
 import dev.lockstep.colo.machine.DiskContent;
-import dev.lockstep.colo.machine.DiskIdentity;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Identity;
@@ -13,7 +12,6 @@ import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.Message;
 import dev.lockstep.colo.machine.ModeChoice;
 import dev.lockstep.colo.machine.Nonce;
-import dev.lockstep.colo.machine.Ownership;
 import dev.lockstep.colo.machine.Refusal;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.RoleChange;
@@ -36,6 +34,15 @@ import java.util.Optional;
 /// The secondary stores its record first and the primary after the secondary has accepted, so a rejected
 /// join changes neither. Unless the pair resumes, the session has a new generation. A join is a
 /// checkpoint: its epoch is higher than any that either node has had.
+///
+/// The secondary can restart or find its disk damaged between its answer to the query and the join, which was decided
+/// on that answer. The join therefore quotes the answer's ID, and the secondary rejects it if its own has changed. The
+/// secondary also repeats [JoinDecision] with the record that it has by then.
+///
+/// The reply to a join can be lost after the secondary has stored it. After a join for a resync, the secondary is
+/// then inconsistent, and any later resync may overwrite it. After `--sync none` it holds a history that would
+/// seem newer than the primary's, so a starting primary stores that history too before it exits: see
+/// [Stage#DOUBTING].
 final class Joining {
     private Joining() {}
 
@@ -45,16 +52,16 @@ final class Joining {
     }
 
     static void begin(PairTransition t, Purpose purpose, Requester requester, SyncMode sync, boolean force) {
-        t.node.outdateNotice = Optional.empty();
+        t.node.endOutdateNotice();
         Plan plan = new Plan(purpose, requester, sync, force, t.random());
         Message.Query query = Message.Query.BEFORE_JOIN;
-        t.node.operation = new PairOperation.Joining(
+        t.await(new PairOperation.Joining(
                 Stage.QUERYING,
                 t.send(hasConsent(t, plan) ? query : query.comparing(t.node.content)),
                 plan,
                 Optional.empty(),
                 Optional.empty(),
-                /* copiesBack= */ false);
+                /* copiesBack= */ false));
     }
 
     /// Whether [FillRule] does not apply. `--sync none` confirms that the disks are equal, which a blank one disproves.
@@ -87,8 +94,12 @@ final class Joining {
         boolean force = plan.force() || known.allowOverwrite();
         SyncMode sync = plan.sync();
         JoinDecision decision = JoinDecision.decide(t.node.record, known.record(), sync, force);
-        if ((decision instanceof JoinDecision.Refuse && mayResyncAtStart(t, plan, known))
-                || (decision instanceof JoinDecision.Resume && t.node.hasGrownSinceStop())) {
+        boolean resyncsInstead = switch (decision) {
+            case JoinDecision.Refuse _ -> mayResyncAtStart(t, plan, known);
+            case JoinDecision.Resume _ -> t.node.hasGrownSinceStop();
+            default -> false;
+        };
+        if (resyncsInstead) {
             sync = SyncMode.FULL;
             decision = JoinDecision.decide(t.node.record, known.record(), sync, force);
         }
@@ -117,13 +128,13 @@ final class Joining {
         boolean starts = plan.purpose() == Purpose.START || plan.purpose() == Purpose.RESUME;
         t.node.recoverySession = Optional.of(plan.session())
                 .filter(_ -> starts && lastSynced.isPresent() && CrashRecovery.mayLackWritesOf(t, known));
-        boolean copiesBack = starts
-                && sync == SyncMode.FULL
-                && (lastSynced.isPresent() || (t.node.tampered && t.node.knowsDisk() && !force))
-                && CrashRecovery.copiesBack(t, known);
+        boolean resyncsAtStart = starts && sync == SyncMode.FULL;
+        boolean replacesWholeDisk = t.node.tampered && t.node.knowsDisk() && !force;
+        boolean knowsWhatToCopy = lastSynced.isPresent() || replacesWholeDisk;
+        boolean copiesBack = resyncsAtStart && knowsWhatToCopy && CrashRecovery.copiesBack(t, known);
         t.peer.confirmedNanos = t.nanos;
-        t.node.operation =
-                new PairOperation.Joining(Stage.JOINING, t.send(join), plan, Optional.of(join), lastSynced, copiesBack);
+        t.await(new PairOperation.Joining(
+                Stage.JOINING, t.send(join), plan, Optional.of(join), lastSynced, copiesBack));
     }
 
     /// Ends a join that [FillRule] does not allow, and returns whether it has. A primary that is starting would exit,
@@ -145,12 +156,14 @@ final class Joining {
     /// Whether a primary may resynchronise at its start: after its disk has grown, or after a crash if it reconnects
     /// automatically. A disk that is new, or was restored to an older state, is copied only on an operator's order.
     private static boolean mayResyncAtStart(PairTransition t, Plan plan, Message.Known known) {
-        return (plan.purpose() == Purpose.START || plan.purpose() == Purpose.RESIZE)
-                && plan.sync() == SyncMode.UNSPECIFIED
-                && (t.settings.rejoins() || t.node.hasGrownSinceStop())
-                && t.node.knowsDisk()
-                && t.node.record.isPresent()
-                && !StartDecision.isBehind(t.record(), known.record());
+        boolean startsOrResizes = plan.purpose() == Purpose.START || plan.purpose() == Purpose.RESIZE;
+        if (!startsOrResizes || plan.sync() != SyncMode.UNSPECIFIED) {
+            return false;
+        }
+        boolean needsNoOrder = t.settings.rejoins() || t.node.hasGrownSinceStop();
+        boolean isValidSource =
+                t.node.knowsDisk() && t.node.record.isPresent() && !StartDecision.isBehind(t.record(), known.record());
+        return needsNoOrder && isValidSource;
     }
 
     private static Optional<String> obstacle(
@@ -192,8 +205,7 @@ final class Joining {
     private static boolean hasJustLeft(PairTransition t, Message.Known known) {
         return known.sameDisk()
                 && known.record()
-                        .filter(it -> it.standing() == Standing.PAIRED
-                                && !it.open()
+                        .filter(it -> hasLeftCleanly(it)
                                 && it.epoch() + 1 == t.record().epoch())
                         .filter(it -> it.identity()
                                 .generation()
@@ -201,10 +213,15 @@ final class Joining {
                         .isPresent();
     }
 
+    /// Whether a record is that of a primary that has ended its session cleanly.
+    private static boolean hasLeftCleanly(DurableRecord record) {
+        return record.standing() == Standing.PAIRED && !record.open();
+    }
+
     private static void learn(PairTransition t, Message.Details details) {
         Stamps.forget(t.peer);
         t.peer.heartbeatTimeoutNanos = details.heartbeatTimeoutNanos();
-        t.node.owner = Ownership.newer(t.node.owner, details.owner());
+        t.node.learnOwner(details.owner());
         if (t.settings.mode().source() == ModeChoice.Source.PEER) {
             t.node.mode = details.mode().mode();
         }
@@ -235,11 +252,10 @@ final class Joining {
 
     /// Whether the disks differ only in what the write-intent bitmaps of the two nodes record.
     private static boolean differsOnlyInBitmap(PairTransition t, Message.Known known) {
-        if (!known.sameDisk()
-                || t.node.lastSynced.isEmpty()
-                || known.record().isEmpty()
-                || Lineage.isBehind(Stamps.of(known), t.node.stamp)
-                || Lineage.isBehind(t.node.stamp, Stamps.of(known))) {
+        boolean peerKnowsDisk = known.sameDisk() && known.record().isPresent();
+        boolean eitherMissedWrites =
+                Lineage.isBehind(Stamps.of(known), t.node.stamp) || Lineage.isBehind(t.node.stamp, Stamps.of(known));
+        if (t.node.lastSynced.isEmpty() || !peerKnowsDisk || eitherMissedWrites) {
             return false;
         }
         DurableRecord theirs = known.record().get();
@@ -253,24 +269,27 @@ final class Joining {
     /// Whether the peer is the secondary that was last in sync, an unfinished resync of it, or a former
     /// primary that stopped cleanly. A host that was restored to an older state has a lower epoch.
     private static boolean wasSecondary(PairTransition t, Nonce lastSynced, DurableRecord theirs) {
-        boolean left = theirs.standing() == Standing.PAIRED && !theirs.open();
         // The outdated peer of a promoted node is its former primary, which has writes of its own.
         boolean demoted = theirs.standing() == Standing.STALE
                 && theirs.open()
                 && t.record().standing() == Standing.PROMOTED;
-        return ((theirs.role() == Role.SECONDARY && !demoted) || left)
-                && t.record()
-                        .identity()
-                        .containsSince(lastSynced, theirs.identity().generation())
+        boolean hasNoOwnWrites = (theirs.role() == Role.SECONDARY && !demoted) || hasLeftCleanly(theirs);
+        boolean isCoveredByBitmap = t.record()
+                .identity()
+                .containsSince(lastSynced, theirs.identity().generation());
+        return hasNoOwnWrites
+                && isCoveredByBitmap
                 && theirs.epoch() >= t.record().epoch();
     }
 
     /// Whether the peer is the primary that this node replicated until it was promoted.
     private static boolean wasPrimary(PairTransition t, Nonce theirLastSynced, DurableRecord theirs) {
-        return (theirs.role() == Role.PRIMARY || theirs.standing() == Standing.STALE)
-                && theirs.identity().containsSince(theirLastSynced, t.node.lastSynced.orElseThrow())
-                && t.record().epoch() >= theirs.epoch()
-                && (theirs.role() == Role.PRIMARY || t.record().epoch() <= theirs.epoch() + 1);
+        long epochsAhead = t.record().epoch() - theirs.epoch();
+        boolean wasJustDemoted = theirs.standing() == Standing.STALE && epochsAhead <= 1;
+        if (theirs.role() != Role.PRIMARY && !wasJustDemoted) {
+            return false;
+        }
+        return epochsAhead >= 0 && theirs.identity().containsSince(theirLastSynced, t.node.lastSynced.orElseThrow());
     }
 
     private static void attach(PairTransition t, PairOperation.Joining operation, Nonce session) {
@@ -279,24 +298,18 @@ final class Joining {
             t.act(new Action.DropBuffers());
             t.act(new Action.ShutGuest());
         }
-        t.peer.session = Optional.of(session);
-        t.node.ending = PeerLoss.Ending.UNANNOUNCED;
+        t.node.beginSessionAsPrimary(session, operation.lastSynced(), t.nanos);
         if (!trustsOperator(operation)) {
             announceHold(t);
         }
-        t.node.lastSynced = operation.lastSynced();
-        t.node.splitBrain = false;
-        t.node.tampered = false;
-        t.node.content = DiskContent.OWN;
-        t.node.diskIdentity = DiskIdentity.SAME;
-        t.node.error = Optional.empty();
-        t.heard();
-        t.node.operation =
-                operation.at(Stage.ATTACHING, t.start(ticket -> new Action.Attach(ticket, Member.PEER, session)));
+        t.await(operation.at(Stage.ATTACHING, t.start(ticket -> new Action.Attach(ticket, Member.PEER, session))));
     }
 
-    /// Whether a join makes the secondary promotable on the operator's word. Until this node has stored the join, it
-    /// may restart with a record that lets it serve alone.
+    /// Whether a join makes the secondary promotable because the operator has confirmed that the disks are equal.
+    ///
+    /// Until this node has stored such a join, it may crash and restart with a record that lets it serve alone. A
+    /// secondary that relied on held writes could then be promoted without force, so the hold is announced only
+    /// after the store.
     private static boolean trustsOperator(PairOperation.Joining operation) {
         return operation.plan().purpose() == Purpose.START && operation.plan().sync() == SyncMode.NONE;
     }
@@ -316,13 +329,13 @@ final class Joining {
                     if (operation.lastSynced().isEmpty()) {
                         t.act(new Action.InvalidatePeer());
                     }
-                    t.node.operation = operation.at(Stage.COPYING_BACK, t.start(Action.CopyBack::new));
+                    t.await(operation.at(Stage.COPYING_BACK, t.start(Action.CopyBack::new)));
                     return;
                 }
                 long ticket = full
                         ? storeResync(t, record(t, operation, Standing.ALONE))
                         : t.storeInSync(record(t, operation, Standing.PAIRED));
-                t.node.operation = operation.at(Stage.STORING, ticket);
+                t.await(operation.at(Stage.STORING, ticket));
             }
             case STORING -> {
                 if (full && t.node.diskFailure.isPresent()) {
@@ -374,18 +387,16 @@ final class Joining {
     private static void unreachable(PairTransition t, PairOperation.Joining operation, String reason) {
         Plan plan = operation.plan();
         boolean starting = plan.purpose() == Purpose.START;
-        if (starting
-                && operation.stage() == Stage.QUERYING
-                && plan.sync() == SyncMode.UNSPECIFIED
-                && mayServeAlone(t, plan.force())) {
+        boolean foundNoPeer = operation.stage() == Stage.QUERYING && plan.sync() == SyncMode.UNSPECIFIED;
+        if (starting && foundNoPeer && mayServeAlone(t, plan.force())) {
             t.act(new Action.Ready());
             PrimarySide.goAlone(
                     t, "serving alone: " + reason, plan.force() ? Claim.Terms.IN_ANY_CASE : Claim.Terms.UNLESS_TAKEN);
-        } else if (starting && operation.stage() == Stage.JOINING && plan.sync() == SyncMode.NONE) {
-            // The secondary may hold the new history by now, and would seem newer to a primary without a record of it.
-            t.node.error = Optional.of(reason);
+        } else if (operation.stage() == Stage.JOINING && trustsOperator(operation)) {
+            // The secondary may hold the new history by now.
+            t.noteError(reason);
             t.node.lastSynced = operation.lastSynced();
-            t.node.operation = operation.at(Stage.DOUBTING, t.store(record(t, operation, Standing.PAIRED)));
+            t.await(operation.at(Stage.DOUBTING, t.store(record(t, operation, Standing.PAIRED))));
         } else {
             abandon(t, operation, reason);
         }
@@ -410,14 +421,15 @@ final class Joining {
                 if (operation.requester().equals(Requester.SELF)) {
                     t.report(reason);
                 }
-                if ((t.record().standing() == Standing.ALONE || t.settings.rejoins()) && !accepted) {
-                    t.node.outdateNotice = Optional.of(PeerState.Attempt.waiting(t.nanos));
+                boolean seeksPeer = t.record().standing() == Standing.ALONE || t.settings.rejoins();
+                if (seeksPeer && !accepted) {
+                    t.node.trackOutdateNotice(PeerState.Attempt.waiting(t.nanos));
                 }
             }
             case RESUME, TAKEOVER, RESIZE -> {
                 t.node.resumeFailed = true;
                 if (t.node.role == Role.PRIMARY) {
-                    t.node.error = Optional.of(reason);
+                    t.noteError(reason);
                     PrimarySide.continueOrHold(t, reason);
                 }
             }

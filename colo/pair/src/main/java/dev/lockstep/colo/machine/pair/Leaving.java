@@ -56,12 +56,11 @@ final class Leaving {
     }
 
     private static void flush(PairTransition t, Requester requester, Order order) {
-        t.node.operation =
-                new PairOperation.Leaving(Stage.FLUSHING, t.start(Action.Flush::new), requester, order, t.nanos);
+        t.await(new PairOperation.Leaving(Stage.FLUSHING, t.start(Action.Flush::new), requester, order, t.nanos));
     }
 
     private static void drain(PairTransition t, PairOperation.Leaving operation) {
-        t.node.operation = operation.at(Stage.DRAINING, t.drain(Optional.empty()), t.nanos);
+        t.await(operation.at(Stage.DRAINING, t.drain(Optional.empty()), t.nanos));
     }
 
     /// Advances the operation, and returns whether the event belonged to it.
@@ -109,10 +108,10 @@ final class Leaving {
                         && replied.reply().equals(new Message.Checkpointed(epoch))) {
                     PrimarySide.endSession(t, "the session has ended");
                     t.become(State.WAITING, "the session has ended cleanly");
-                    t.node.operation = operation.at(
+                    t.await(operation.at(
                             Stage.STORING,
                             t.store(t.record().at(epoch).as(Standing.PAIRED).closed()),
-                            t.nanos);
+                            t.nanos));
                 } else {
                     failed(t, operation, "the secondary sent an unexpected reply", FailureSource.REMOTE);
                 }
@@ -130,7 +129,7 @@ final class Leaving {
             t.node.ending = PeerLoss.Ending.BY_PRIMARY;
             long call = t.send(new Message.Leave(
                     t.peer.session.orElseThrow(), record.identity().generation(), record.epoch() + 1));
-            t.node.operation = operation.at(Stage.SENT, call, t.nanos);
+            t.await(operation.at(Stage.SENT, call, t.nanos));
         } else if (operation.order() instanceof Order.Resize) {
             grow(t, operation);
         } else {
@@ -142,12 +141,12 @@ final class Leaving {
         switch (operation.order()) {
             case Order.Switchover _ -> PairDemotion.switchOver(t, operation.requester());
             case Order.Resize resize ->
-                t.node.operation = operation.at(
-                        Stage.GROWING_PEER, t.send(new Message.Grow(resize.disk(), resize.bytes())), t.nanos);
+                t.await(operation.at(
+                        Stage.GROWING_PEER, t.send(new Message.Grow(resize.disk(), resize.bytes())), t.nanos));
             default -> {
                 if (t.policy().handsOverAtStop(t.settings)) {
                     long call = t.send(Message.TakeOver.from(t.record()));
-                    t.node.operation = operation.at(Stage.HANDING_OVER, call, t.nanos);
+                    t.await(operation.at(Stage.HANDING_OVER, call, t.nanos));
                 } else {
                     t.exit(operation.requester());
                 }
@@ -158,7 +157,7 @@ final class Leaving {
     private static void grow(PairTransition t, PairOperation.Leaving operation) {
         Order.Resize resize = (Order.Resize) operation.order();
         long ticket = t.start(it -> new Action.Grow(it, resize.disk(), resize.bytes()));
-        t.node.operation = operation.at(Stage.GROWING, ticket, t.nanos);
+        t.await(operation.at(Stage.GROWING, ticket, t.nanos));
     }
 
     /// Serves again after a resize, or after the attempt at one.
@@ -223,6 +222,6 @@ final class Leaving {
     }
 
     private static void stopAlone(PairTransition t, PairOperation.Leaving operation) {
-        t.node.operation = operation.at(Stage.STORING_ALONE, t.store(t.record().closed()), t.nanos);
+        t.await(operation.at(Stage.STORING_ALONE, t.store(t.record().closed()), t.nanos));
     }
 }

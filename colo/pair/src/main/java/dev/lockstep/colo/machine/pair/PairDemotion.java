@@ -23,13 +23,13 @@ final class PairDemotion {
         if (!(t.node.operation instanceof PairOperation.DemotingOutdated(long ticket) && event.ends(ticket))) {
             return Demotion.handle(t, event);
         }
-        event.failure().ifPresentOrElse(t::fail, () -> t.node.operation = new Operation.Demoting(storeOutdated(t)));
+        event.failure().ifPresentOrElse(t::fail, () -> t.await(new Operation.Demoting(storeOutdated(t))));
         return true;
     }
 
     private static void demoteOutdated(PairTransition t, RoleChange cause, String reason) {
         Demotion.demote(t, cause, reason);
-        t.node.operation = new PairOperation.DemotingOutdated(t.node.operation.ticket());
+        t.await(new PairOperation.DemotingOutdated(t.node.operation.ticket()));
     }
 
     private static long storeOutdated(PairTransition t) {

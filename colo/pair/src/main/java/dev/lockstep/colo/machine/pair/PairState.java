@@ -3,6 +3,7 @@ package dev.lockstep.colo.machine.pair;
 import dev.lockstep.colo.machine.Acknowledgement;
 import dev.lockstep.colo.machine.Advice;
 import dev.lockstep.colo.machine.BufferUse;
+import dev.lockstep.colo.machine.DiskContent;
 import dev.lockstep.colo.machine.DiskIdentity;
 import dev.lockstep.colo.machine.DiskState;
 import dev.lockstep.colo.machine.DurableRecord;
@@ -26,6 +27,8 @@ import java.util.Optional;
 import java.util.Set;
 
 /// The state of a pair's node.
+///
+/// The invariants beside the fields hold between steps; see [#assertInvariants].
 public final class PairState extends NodeState {
     Mode mode;
 
@@ -35,32 +38,36 @@ public final class PairState extends NodeState {
     /// Identifies the node in its claims, across restarts.
     final Nonce id;
 
-    /// Secondary: whether the buffers show the disk as it was before the resync that made it inconsistent.
+    /// Secondary: whether the buffers show the disk as it was before the resync that made it inconsistent. False on a
+    /// primary.
     boolean hasPreSyncSnapshot;
 
     /// The checkpoint that durable buffers held when the process started. It stays usable if the mode is `sync` now,
     /// because the buffers may have the only copy of a second guest's writes.
     private final Optional<Identity> storedCheckpoint;
 
-    /// Secondary: whether a client of its export has written since the checkpoint.
+    /// Secondary: whether a client of its export has written since the checkpoint. False on a primary.
     public boolean guestWrote;
 
-    /// Secondary: whether a guest has run on the active disk since the session began.
+    /// Secondary: whether a guest has run on the active disk since the session began. False on a primary.
     boolean hadGuest;
 
     /// Secondary: whether guests are refused until a manager takes a checkpoint, because the ones that
-    /// would reconnect remember another disk.
+    /// would reconnect remember another disk. False on a primary.
     boolean guestsBlocked;
 
+    /// Secondary: the state of its standby guest. A primary has none.
     Standby standby = Standby.NONE;
 
-    /// Secondary: the `COMMIT_MEMORY` order that waits for the primary's request.
+    /// Secondary: the `COMMIT_MEMORY` order that waits for the primary's request. There is one only while the standby
+    /// guest is alive.
     Optional<Requester> memoryRequest = Optional.empty();
 
-    /// Primary: how full the secondary's buffers were at its last heartbeat.
+    /// Primary: how full the secondary's buffers were at its last heartbeat. Empty on a secondary.
     Optional<BufferUse> peerBuffers = Optional.empty();
 
-    /// Primary: the pending notice to a lost peer that it is outdated.
+    /// Primary: the pending notice to a lost peer that it is outdated. Empty on a secondary, during a join and in a
+    /// session, so that the reply to a notice is never applied to a later session.
     public Optional<PeerState.Attempt> outdateNotice = Optional.empty();
 
     /// Primary: what the secondary of the last session knows about the end of that session.
@@ -72,7 +79,8 @@ public final class PairState extends NodeState {
     /// Secondary: whether it was asked to stop while the pair was running. Its heartbeat replies report that.
     boolean stopping;
 
-    /// Secondary: whether resuming with the peer failed, so that the next attempt resynchronises.
+    /// Whether a join that should resume with the peer has failed since the last role change, so that the next attempt
+    /// resynchronises.
     boolean resumeFailed;
 
     /// Secondary: whether the peer has rejected a handover since the last role change.
@@ -81,7 +89,8 @@ public final class PairState extends NodeState {
     /// Whether both disks are known to have writes that the other lacks.
     boolean splitBrain;
 
-    /// Whether another program may have changed the disk after a crash or has grown it, and no session has begun since.
+    /// Whether another program may have changed the disk after a crash or has grown it. False in a session,
+    /// because its join has dealt with that.
     boolean tampered;
 
     /// Primary: the session after its crash whose secondary has every flushed write, although it needs a resync.
@@ -94,8 +103,9 @@ public final class PairState extends NodeState {
         storedCheckpoint = record.filter(it -> it.role() == Role.SECONDARY && it.open() && !it.volatileBuffers())
                 .map(DurableRecord::identity);
         markedBytesAtStart = stored.markedBytes();
-        tampered = stored.grown()
-                || (mode == Mode.SYNC && stored.disk() != DiskIdentity.CHANGED && Stamps.mayBeTampered(stored));
+        boolean changedAfterCrash =
+                mode == Mode.SYNC && stored.disk() != DiskIdentity.CHANGED && Stamps.mayBeTampered(stored);
+        tampered = stored.grown() || changedAfterCrash;
         lastSynced = lastSynced.filter(_ -> !tampered);
     }
 
@@ -119,6 +129,64 @@ public final class PairState extends NodeState {
         return (PairState) super.copy();
     }
 
+    @Override
+    protected void assertInvariants() {
+        super.assertInvariants();
+        if (role == Role.PRIMARY) {
+            assert !hasPreSyncSnapshot : "a primary has a pre-sync snapshot";
+            assert !guestWrote && !hadGuest && !guestsBlocked : "a primary has the state of a secondary's guest";
+            assert standby == Standby.NONE : "a primary has a standby guest";
+        } else {
+            assert peerBuffers.isEmpty() : "a secondary has its peer's buffer use";
+            assert outdateNotice.isEmpty() : "a secondary outdates its peer";
+        }
+        boolean joiningOrJoined = operation instanceof PairOperation.Joining || peer.session.isPresent();
+        assert outdateNotice.isEmpty() || !joiningOrJoined : "a notice is pending for a peer that is joined";
+        assert memoryRequest.isEmpty() || StandbyGuest.isAlive(this) : "memory waits for no standby guest";
+        assert !tampered || peer.session.isEmpty() : "a session with a disk that may have been changed";
+    }
+
+    /// Primary: enters the session that the secondary has accepted. This disk is the pair's reference from now on,
+    /// whatever was in doubt about it.
+    ///
+    /// @param baseline the baseline of the write-intent bitmap; empty if the bitmap does not apply to this peer
+    void beginSessionAsPrimary(Nonce session, Optional<Nonce> baseline, long nanos) {
+        assert role == Role.PRIMARY && peer.session.isEmpty() : "only a primary without a session begins one";
+        peer.beginSession(session, nanos);
+        ending = PeerLoss.Ending.UNANNOUNCED;
+        lastSynced = baseline;
+        splitBrain = false;
+        tampered = false;
+        content = DiskContent.OWN;
+        diskIdentity = DiskIdentity.SAME;
+        error = Optional.empty();
+    }
+
+    /// Primary: leaves the session, and forgets what applied only to it.
+    void endSessionAsPrimary() {
+        peer.endSession();
+        peerBuffers = Optional.empty();
+        Stamps.forget(peer);
+    }
+
+    /// Primary: notes that the secondary has reported its stop, unless this node has already begun to end the session.
+    void noteSecondaryStopping() {
+        if (ending == PeerLoss.Ending.UNANNOUNCED) {
+            ending = PeerLoss.Ending.BY_SECONDARY;
+        }
+    }
+
+    /// Primary: schedules or sends the notice that the peer is outdated, or notes its rejection.
+    void trackOutdateNotice(PeerState.Attempt attempt) {
+        assert role == Role.PRIMARY && peer.session.isEmpty() : "only a primary without a session outdates its peer";
+        outdateNotice = Optional.of(attempt);
+    }
+
+    /// Ends the notice that the peer is outdated. A reply that is still on its way is ignored.
+    void endOutdateNotice() {
+        outdateNotice = Optional.empty();
+    }
+
     RolePolicy policy() {
         return RolePolicy.of(settings);
     }
@@ -126,6 +194,11 @@ public final class PairState extends NodeState {
     @Override
     public boolean isDiskUnchanged() {
         return knowsDisk() && !tampered;
+    }
+
+    /// Whether the record is that of a primary, whichever role the node has now.
+    boolean wasPrimary() {
+        return record.filter(it -> it.role() == Role.PRIMARY).isPresent();
     }
 
     /// Whether the record shows a clean stop, although another program has grown the disk since.
@@ -244,28 +317,28 @@ public final class PairState extends NodeState {
             return false;
         }
 
-        if (!settings.arbitrated()
-                || !(record.filter(DurableRecord::isShared).isPresent()
-                        || durable.filter(DurableRecord::isShared).isPresent())) {
-            return true;
-        }
-        return peer.grantsLease(nanos, settings);
+        // During a store, the peer may be promoted from either record.
+        boolean shared = record.filter(DurableRecord::isShared).isPresent()
+                || durable.filter(DurableRecord::isShared).isPresent();
+        boolean needsLease = settings.arbitrated() && shared;
+        return !needsLease || peer.grantsLease(nanos, settings);
     }
 
     @Override
     public boolean keepsLease() {
-        return role == Role.PRIMARY
-                && record.isPresent()
-                && state != State.FAILED
-                && diskFailure.isEmpty()
-                && (state != State.WAITING || peer.everHeard);
+        if (role != Role.PRIMARY || record.isEmpty()) {
+            return false;
+        }
+        boolean healthy = state != State.FAILED && diskFailure.isEmpty();
+        boolean awaitsFirstSession = state == State.WAITING && !peer.everHeard;
+        return healthy && !awaitsFirstSession;
     }
 
     @Override
     public boolean hasCheckpoint() {
-        if (durable.isEmpty()
-                || diskIdentity == DiskIdentity.CHANGED
-                || (restarted && durable.get().volatileBuffers())) {
+        boolean lostBuffers =
+                restarted && durable.filter(DurableRecord::volatileBuffers).isPresent();
+        if (durable.isEmpty() || diskIdentity == DiskIdentity.CHANGED || lostBuffers) {
             return false;
         }
         return switch (durable.get().standing()) {

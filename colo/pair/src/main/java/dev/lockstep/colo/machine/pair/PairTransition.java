@@ -5,6 +5,7 @@ import dev.lockstep.colo.machine.Claim;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Mode;
+import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.RoleChange;
 import dev.lockstep.colo.machine.Standby;
@@ -52,7 +53,7 @@ public final class PairTransition extends Transition<PairState> {
                 .filter(it -> it.standing() == Standing.INCONSISTENT && !it.volatileBuffers())
                 .isPresent();
         SecondarySession.start(this, force);
-        if (node.record.filter(it -> it.role() == Role.PRIMARY).isPresent()) {
+        if (node.wasPrimary()) {
             policy().startFormerPrimary(this);
         }
         ready();
@@ -165,7 +166,7 @@ public final class PairTransition extends Transition<PairState> {
         abort(reason);
         StandbyGuest.discard(this, reason);
         LocalFailure.fail(this, reason);
-        node.outdateNotice = Optional.empty();
+        node.endOutdateNotice();
     }
 
     @Override
@@ -199,7 +200,7 @@ public final class PairTransition extends Transition<PairState> {
         node.hadGuest = false;
         node.guestWrote = false;
         node.hasPreSyncSnapshot = false;
-        node.outdateNotice = Optional.empty();
+        node.endOutdateNotice();
         node.resumeFailed = false;
         node.takeOverRefused = false;
         super.changeRole(role, cause, reason);
@@ -208,6 +209,11 @@ public final class PairTransition extends Transition<PairState> {
     /// Whether the peer may hold this node's history too, and be promoted from it.
     boolean sharesHistory() {
         return node.record.filter(DurableRecord::isShared).isPresent();
+    }
+
+    /// Whether a generation is that of this node's record.
+    boolean isOwnGeneration(Nonce generation) {
+        return record().identity().generation().equals(generation);
     }
 
     /// Asks the arbiter whether this node may continue alone from its record.

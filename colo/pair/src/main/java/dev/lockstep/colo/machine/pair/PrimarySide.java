@@ -19,11 +19,18 @@ import dev.lockstep.colo.machine.SyncMode;
 import dev.lockstep.colo.machine.Timing;
 import dev.lockstep.colo.machine.core.PeerState;
 import dev.lockstep.colo.machine.core.Requester;
-import dev.lockstep.colo.machine.core.Stamps;
 import dev.lockstep.colo.machine.pair.PairOperation.Joining.Purpose;
 import java.util.Optional;
 
 /// The primary's events: it serves its guest, drives the secondary, and continues alone when that is lost.
+///
+/// An event of a session can arrive after the next session has begun. An event that names a session therefore counts
+/// only if that is the current one.
+///
+/// The loss of the secondary races with its promotion, because each node sees only silence. From the loss until a new
+/// generation is durable, the primary acknowledges nothing that the secondary lacks. With an arbiter it begins that
+/// generation only after its claim is granted, unless an operator forces it. [PeerLoss] has the rule for a pair without
+/// one.
 final class PrimarySide {
     private PrimarySide() {}
 
@@ -41,17 +48,15 @@ final class PrimarySide {
             case Event.Heard(Nonce session) when isCurrent(t, session) -> t.heard();
             case Event.Confirmed(Nonce session, long sentNanos)
             when isCurrent(t, session) -> t.peer.confirmedNanos = sentNanos;
-            case Event.SecondaryStopping(Nonce session)
-            when isCurrent(t, session) && t.node.ending == PeerLoss.Ending.UNANNOUNCED ->
-                t.node.ending = PeerLoss.Ending.BY_SECONDARY;
+            case Event.SecondaryStopping(Nonce session) when isCurrent(t, session) -> t.node.noteSecondaryStopping();
             case Event.Buffered(Nonce session, BufferUse use) when isCurrent(t, session) -> Checkpoint.buffered(t, use);
             // A secondary closes the target's connection before it answers the request to leave. If it stops too, the
             // end of the heartbeat can overtake that answer. The request fails by itself if there is none.
             case Event.LinkLost _, Event.RemoteFailed _ when isLeaving(t) -> {}
             case Event.LinkLost(Optional<Nonce> session, String reason)
-            when session.isEmpty() || session.equals(t.peer.session) -> lost(t, reason);
+            when concernsCurrent(t, session) -> lost(t, reason);
             case Event.RemoteFailed(Optional<Nonce> session, String reason)
-            when session.isEmpty() || session.equals(t.peer.session) -> lost(t, reason);
+            when concernsCurrent(t, session) -> lost(t, reason);
             case Event.GrantRead(Claim.Grant grant) -> UnusedGrant.settle(t, grant);
             case Event.Copied(Nonce session) when isCurrent(t, session) -> Checkpoint.endResync(t);
             case Event.PeerRequest request -> answer(t, new Requester.Peer(request.call()), request);
@@ -62,6 +67,11 @@ final class PrimarySide {
 
     private static boolean isCurrent(PairTransition t, Nonce session) {
         return t.peer.session.equals(Optional.of(session));
+    }
+
+    /// Whether a failure names the current session, or none.
+    private static boolean concernsCurrent(PairTransition t, Optional<Nonce> session) {
+        return session.isEmpty() || session.equals(t.peer.session);
     }
 
     private static boolean isLeaving(PairTransition t) {
@@ -114,11 +124,9 @@ final class PrimarySide {
 
     /// Continues without the peer, or holds the guest's writes where the policy or a failed disk requires that.
     static void continueOrHold(PairTransition t, String reason) {
-        boolean stops = t.settings.waitsForPeer()
-                || PeerLoss.needsOutdatedPeer(t.node)
-                || (t.record().standing() != Standing.ALONE && t.settings.onPeerLoss() == OnPeerLoss.STOP);
-        // With a failed disk the secondary has the better copy, which must stay eligible for promotion.
-        if (stops || (t.node.diskFailure.isPresent() && t.sharesHistory())) {
+        boolean stopsOnLoss =
+                t.settings.onPeerLoss() == OnPeerLoss.STOP && t.record().standing() != Standing.ALONE;
+        if (dependsOnPeer(t) || stopsOnLoss || peerHasBetterCopy(t)) {
             t.degradeTo(State.DEGRADED, "the guest's writes are held: " + reason);
             t.act(new Action.OpenGuest());
             askPeerToOutdate(t);
@@ -127,16 +135,30 @@ final class PrimarySide {
         }
     }
 
+    /// Whether the guest's writes wait until the peer is back, or has stored that it is outdated.
+    private static boolean dependsOnPeer(PairTransition t) {
+        return t.settings.waitsForPeer() || PeerLoss.needsOutdatedPeer(t.node);
+    }
+
+    /// Whether this disk has failed while the peer has every acknowledged write. The peer must stay eligible for
+    /// promotion.
+    private static boolean peerHasBetterCopy(PairTransition t) {
+        return t.node.diskFailure.isPresent() && t.sharesHistory();
+    }
+
+    /// Whether the held writes may continue once the peer is outdated. The peer of a failed disk must stay eligible for
+    /// promotion.
+    private static boolean awaitsOutdatedPeer(PairTransition t) {
+        return PeerLoss.needsOutdatedPeer(t.node) && t.node.diskFailure.isEmpty();
+    }
+
     static void dropRemote(PairTransition t, String reason) {
-        t.node.error = Optional.of(reason);
+        t.noteError(reason);
         endSession(t, reason);
     }
 
     static void endSession(PairTransition t, String reason) {
-        t.peer.session = Optional.empty();
-        t.peer.connected = false;
-        t.node.peerBuffers = Optional.empty();
-        Stamps.forget(t.peer);
+        t.node.endSessionAsPrimary();
         t.act(new Action.FailRemote(Optional.empty(), reason));
     }
 
@@ -144,7 +166,7 @@ final class PrimarySide {
     static void goAlone(PairTransition t, String reason, Claim.Terms terms) {
         t.degradeTo(State.DEGRADED, reason);
         if (t.settings.arbitrated() && t.sharesHistory()) {
-            t.node.operation = new PairOperation.Claiming(t.claim(terms), terms == Claim.Terms.IN_ANY_CASE);
+            t.await(new PairOperation.Claiming(t.claim(terms), terms == Claim.Terms.IN_ANY_CASE));
         } else {
             branch(t);
         }
@@ -165,7 +187,7 @@ final class PrimarySide {
         // A node that waits for its peer continues alone only on an operator's order, as after a failover.
         Standing standing = t.settings.waitsForPeer() ? Standing.PROMOTED : Standing.ALONE;
         DurableRecord record = new DurableRecord(standing, t.branch(t.random()), true, t.settings.volatileBuffers());
-        t.node.operation = new PairOperation.Degrading(t.store(record));
+        t.await(new PairOperation.Degrading(t.store(record)));
     }
 
     private static void clock(PairTransition t) {
@@ -196,20 +218,20 @@ final class PrimarySide {
     /// replaced another, is never the source. A peer that was just lost or rejected a join gets some time,
     /// because its fault may recur.
     private static boolean mayRejoin(PairTransition t) {
+        boolean isValidSource = t.node.knowsDisk() && t.node.diskFailure.isEmpty();
+        if (!t.settings.rejoins() || t.node.state != State.DEGRADED || !isValidSource) {
+            return false;
+        }
         Optional<PeerState.Attempt> notice = t.node.outdateNotice;
         long lastNanos =
                 notice.map(it -> it.refused() ? it.triedNanos() : t.nanos).orElse(t.peer.heardNanos);
         boolean reached = notice.map(PeerState.Attempt::refused).orElse(true);
-        return t.settings.rejoins()
-                && t.node.state == State.DEGRADED
-                && t.node.knowsDisk()
-                && t.node.diskFailure.isEmpty()
-                && ((reached && t.node.error.isEmpty()) || t.nanos - lastNanos >= Timing.REJOIN_NANOS);
+        return (reached && t.node.error.isEmpty()) || t.nanos - lastNanos >= Timing.REJOIN_NANOS;
     }
 
     /// Begins to notify the peer that it is outdated, as soon as it can be reached.
     static void seekPeer(PairTransition t) {
-        t.node.outdateNotice = Optional.of(PeerState.Attempt.waiting(t.nanos - Timing.RETRY_NANOS));
+        t.node.trackOutdateNotice(PeerState.Attempt.waiting(t.nanos - Timing.RETRY_NANOS));
     }
 
     /// Looks for the peer of a node that has begun to serve alone, unless resyncs are left to the operator.
@@ -219,10 +241,9 @@ final class PrimarySide {
         }
     }
 
-    /// Asks the peer to store that it is outdated, if the held writes wait for that. The peer of a failed disk must
-    /// stay eligible for promotion.
+    /// Asks the peer to store that it is outdated, if the held writes wait for that.
     private static void askPeerToOutdate(PairTransition t) {
-        if (PeerLoss.needsOutdatedPeer(t.node) && t.node.diskFailure.isEmpty()) {
+        if (awaitsOutdatedPeer(t)) {
             if (t.node.outdateNotice.isEmpty()) {
                 seekPeer(t);
             }
@@ -236,32 +257,32 @@ final class PrimarySide {
     /// Sends the notice that the peer is outdated by a history, if that is due.
     private static void notifyPeer(PairTransition t, Identity history) {
         boolean due = t.node.outdateNotice
-                .filter(it -> !it.refused() && it.call() == 0 && t.nanos - it.triedNanos() >= Timing.RETRY_NANOS)
+                .filter(it -> !it.refused() && it.isDue(t.nanos, Timing.RETRY_NANOS))
                 .isPresent();
         if (due && t.node.state == State.DEGRADED) {
             long call = t.send(new Message.PeerStale(history));
-            t.node.outdateNotice = Optional.of(PeerState.Attempt.inFlight(call, t.nanos));
+            t.node.trackOutdateNotice(PeerState.Attempt.inFlight(call, t.nanos));
         }
     }
 
     private static void notified(PairTransition t, Event outcome) {
         if (outcome instanceof Event.Refused(long _, Refusal refusal)) {
-            t.node.outdateNotice = Optional.of(PeerState.Attempt.refusedAt(t.nanos));
+            t.node.trackOutdateNotice(PeerState.Attempt.refusedAt(t.nanos));
             t.node.splitBrain |= refusal.code() == Refusal.Code.SPLIT_BRAIN;
             // A node that reconnects automatically reports the outcome of its next join instead.
             if (!yieldsTo(t, refusal) && (!t.settings.rejoins() || t.node.splitBrain)) {
                 t.report(refusal.reason());
             }
+        } else if (outcome instanceof Event.Replied) {
+            t.node.endOutdateNotice();
         } else {
-            t.node.outdateNotice = outcome instanceof Event.Replied
-                    ? Optional.empty()
-                    : Optional.of(PeerState.Attempt.waiting(t.nanos));
+            t.node.trackOutdateNotice(PeerState.Attempt.waiting(t.nanos));
         }
         // A secondary that cannot store the notice does not serve again, and needs force after its restart.
         boolean outdated = outcome instanceof Event.Replied
                 || (outcome instanceof Event.Refused refused
                         && refused.refusal().code() == Refusal.Code.DISK_FAILED);
-        if (outdated && PeerLoss.needsOutdatedPeer(t.node) && t.node.diskFailure.isEmpty()) {
+        if (outdated && awaitsOutdatedPeer(t)) {
             t.warn("the peer has reported that it is outdated, so the held writes continue without a replica");
             branch(t);
         }
@@ -270,10 +291,8 @@ final class PrimarySide {
     /// Gives up the role if the peer is a primary and this node has acknowledged nothing that the peer
     /// lacks. Returns whether it did.
     static boolean yieldsTo(PairTransition t, Refusal refusal) {
-        boolean yields = refusal.code() == Refusal.Code.PEER_IS_PRIMARY
-                && (t.settings.waitsForPeer() || PeerLoss.needsOutdatedPeer(t.node))
-                && t.node.holdsWrites()
-                && t.sharesHistory();
+        boolean hasWaitedForPeer = dependsOnPeer(t) && t.node.holdsWrites() && t.sharesHistory();
+        boolean yields = refusal.code() == Refusal.Code.PEER_IS_PRIMARY && hasWaitedForPeer;
         if (yields) {
             t.policy().depose(t, "the peer was promoted while this node waited for it");
         }
@@ -316,11 +335,9 @@ final class PrimarySide {
 
     private static void execute(PairTransition t, Event.OperatorCommand command) {
         Requester requester = new Requester.Operator(command.request());
-        // A record that is being stored may begin to hold writes, for which the stop would then wait.
         if (command.order() instanceof Order.Quit
                 && t.node.operation instanceof PairOperation.Joining operation
-                && operation.stage() != PairOperation.Joining.Stage.STORING
-                && operation.plan().purpose().isOptional()) {
+                && yieldsToStop(operation)) {
             Joining.abandon(t, operation, "the node was asked to stop");
         }
         if (command.order() instanceof Order.Failover failover && !isRetry(t, failover)) {
@@ -346,6 +363,15 @@ final class PrimarySide {
         }
     }
 
+    /// Whether a stop interrupts a join.
+    ///
+    /// A stop can arrive while the join's record is being stored. Once that is durable it may hold the guest's
+    /// writes for a session that the stop has just ended, and the stop would wait for those writes. Such a join
+    /// is completed first.
+    private static boolean yieldsToStop(PairOperation.Joining join) {
+        return join.plan().purpose().isOptional() && join.stage() != PairOperation.Joining.Stage.STORING;
+    }
+
     /// Whether a failover repeats one whose commit has failed.
     private static boolean isRetry(PairTransition t, Order.Failover order) {
         return t.node.state == State.FAILING_OVER && t.node.isIdle() && order.to() == FailoverTo.CHECKPOINT;
@@ -353,7 +379,7 @@ final class PrimarySide {
 
     private static void goAlone(PairTransition t, Requester requester) {
         String reason = "ordered to continue without the peer";
-        if (t.node.diskFailure.isPresent() && t.sharesHistory()) {
+        if (peerHasBetterCopy(t)) {
             t.reject(
                     requester,
                     "this node's disk has failed, so it does not continue alone; fail over to the secondary");

@@ -123,7 +123,7 @@ public final class Promotion {
     private static void start(PairTransition t, Requester requester, Plan plan, Claim.Terms terms) {
         Promoting operation = new Promoting(Stage.CLAIMING, 0, requester, plan);
         if (t.settings.arbitrated() && t.node.record.isPresent()) {
-            t.node.operation = operation.at(Stage.CLAIMING, t.claim(terms));
+            t.await(operation.at(Stage.CLAIMING, t.claim(terms)));
         } else {
             fence(t, operation);
         }
@@ -139,8 +139,7 @@ public final class Promotion {
             t.accept(requester);
         }
         Plan plan = new Plan(FailoverTo.CHECKPOINT, Trigger.OPERATOR, false, true);
-        t.node.operation =
-                new Promoting(Stage.COMMITTING, t.start(Action.Commit::new), waits ? requester : Requester.SELF, plan);
+        t.await(new Promoting(Stage.COMMITTING, t.start(Action.Commit::new), waits ? requester : Requester.SELF, plan));
     }
 
     /// Advances a promotion, and returns whether the event belonged to it.
@@ -166,8 +165,7 @@ public final class Promotion {
             case STORING -> promoted(t, operation);
             case COMMITTING -> {
                 t.node.diskFailure = Optional.empty();
-                t.node.operation =
-                        operation.at(Stage.SETTLING, t.store(t.record().as(Standing.PROMOTED)));
+                t.await(operation.at(Stage.SETTLING, t.store(t.record().as(Standing.PROMOTED))));
             }
             case SETTLING -> {
                 t.act(new Action.DropBuffers());
@@ -187,7 +185,7 @@ public final class Promotion {
 
     /// Continues a promotion that the arbiter has granted, or that needs no grant.
     private static void fence(PairTransition t, Promoting operation) {
-        t.node.operation = operation.at(Stage.FENCING, SecondarySide.fence(t, "promotion"));
+        t.await(operation.at(Stage.FENCING, SecondarySide.fence(t, "promotion")));
     }
 
     private static void fenced(PairTransition t, Promoting operation) {
@@ -197,11 +195,11 @@ public final class Promotion {
                 && (t.peer.everHeard || t.node.formerLeaseNanos > 0)
                 && t.record().open();
         if (primaryMayRead) {
-            t.node.operation = operation.at(Stage.WAITING_FOR_LEASE, 0);
+            t.await(operation.at(Stage.WAITING_FOR_LEASE, 0));
         } else if (plan.to() == FailoverTo.CHECKPOINT) {
             branch(t, operation, Standing.FAILING_OVER);
         } else {
-            t.node.operation = operation.at(Stage.DRAINING, t.drain(Optional.empty()));
+            t.await(operation.at(Stage.DRAINING, t.drain(Optional.empty())));
         }
     }
 
@@ -251,7 +249,7 @@ public final class Promotion {
             identity = identity.at(identity.epoch() + 1);
         }
         DurableRecord next = new DurableRecord(standing, identity, true, t.settings.volatileBuffers());
-        t.node.operation = operation.at(Stage.STORING, t.store(next));
+        t.await(operation.at(Stage.STORING, t.store(next)));
     }
 
     private static void promoted(PairTransition t, Promoting operation) {

@@ -9,7 +9,6 @@ import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.JoinDecision;
 import dev.lockstep.colo.machine.Message;
 import dev.lockstep.colo.machine.Order;
-import dev.lockstep.colo.machine.Ownership;
 import dev.lockstep.colo.machine.Refusal;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.RoleChange;
@@ -21,28 +20,35 @@ import dev.lockstep.colo.machine.Timing;
 import dev.lockstep.colo.machine.core.FillRule;
 import dev.lockstep.colo.machine.core.PeerState;
 import dev.lockstep.colo.machine.core.Requester;
-import java.util.Optional;
 
 /// Decides the roles of two nodes that choose them automatically, from what both have stored.
 ///
 /// Such a node starts as a secondary unless it last served alone. If it was the primary, it takes the role
 /// again once its peer has agreed, or the arbiter has. The peer agrees by accepting a session or by storing
 /// that it is outdated; after either it cannot be promoted from the old history.
+///
+/// The answer to a probe can be out of date when it arrives: the peer may have been promoted since, or may have joined
+/// this node. A probe runs beside any operation, so its answer is used only if this node is still undecided or new.
+/// It also only selects the next request, which the peer checks against the record that it has then. The exception is a
+/// peer without a record or with an inconsistent disk, which has no history to be promoted from.
+///
+/// Both nodes of a new pair may be promoted at the same time. Each asks for the other's record first, and rejects that
+/// question while its own is in flight, so at most one finds a new peer.
 final class RoleNegotiation {
     private RoleNegotiation() {}
 
     /// Handles the replies of role negotiation and the first promotion of a pair, and returns whether the event was
     /// one.
     static boolean handle(PairTransition t, Event event) {
-        if (event instanceof Event.OperatorCommand(long request, Order.Failover order)
-                && !order.force()
-                && t.node.record.isEmpty()
-                && t.node.isIdle()) {
+        boolean awaitsFirstRole = t.node.record.isEmpty() && t.node.isIdle();
+        if (awaitsFirstRole
+                && event instanceof Event.OperatorCommand(long request, Order.Failover order)
+                && !order.force()) {
             beginFirstPromotion(t, new Requester.Operator(request));
             return true;
         }
         if (event.ends(t.peer.probe.call())) {
-            t.peer.probe = PeerState.Attempt.waiting(t.nanos);
+            t.peer.probeEnded(t.nanos);
             if (isUndecided(t)) {
                 t.peer.answer = PeerState.Answer.of(event, t.nanos).filter(RoleNegotiation::isOfNewNode);
                 probed(t, event);
@@ -74,15 +80,16 @@ final class RoleNegotiation {
 
     /// Whether a former primary has found that its peer has no record.
     static boolean hasNewPeer(PairState node) {
-        return node.record.filter(it -> it.role() == Role.PRIMARY).isPresent()
+        return node.wasPrimary()
                 && node.peer.answer.filter(RoleNegotiation::isOfNewNode).isPresent();
     }
 
     /// Asks the secondary of a cleanly stopped pair to take over, because this blank node has replaced its primary.
     private static void leaveRoleToOnlyCopy(PairTransition t, Event outcome) {
+        if (!t.node.content.looksBlank() || t.peer.handover.isPresent()) {
+            return;
+        }
         if (outcome instanceof Event.Replied(long _, Message.Known known)
-                && t.node.content.looksBlank()
-                && t.peer.handover.isEmpty()
                 && known.details().upToDate()) {
             known.record()
                     .filter(it -> it.standing() == Standing.FOLLOWING && !it.open())
@@ -92,25 +99,23 @@ final class RoleNegotiation {
 
     /// Whether a secondary without a session may have to take the primary role or to hand it over.
     private static boolean isUndecided(PairTransition t) {
-        return t.node.role == Role.SECONDARY
-                && t.node.isIdle()
-                && t.peer.session.isEmpty()
-                && t.peer.handover.isEmpty()
-                && t.node.standby == Standby.NONE
-                && t.node.record
-                        .filter(it -> it.role() == Role.PRIMARY || it.standing() == Standing.STALE)
-                        .isPresent();
+        if (t.node.role != Role.SECONDARY || t.peer.session.isPresent()) {
+            return false;
+        }
+        boolean isFree = t.node.isIdle() && t.peer.handover.isEmpty() && t.node.standby == Standby.NONE;
+        boolean isOutdated =
+                t.node.record.filter(it -> it.standing() == Standing.STALE).isPresent();
+        return isFree && (t.node.wasPrimary() || isOutdated);
     }
 
     /// Asks for the peer's record, if that is due.
     static void probe(PairTransition t) {
-        if ((isUndecided(t) || t.node.isNew())
-                && t.peer.probe.call() == 0
-                && t.nanos - t.peer.probe.triedNanos() >= Timing.PROBE_NANOS) {
+        boolean needsAnswer = isUndecided(t) || t.node.isNew();
+        if (needsAnswer && t.peer.probe.isDue(t.nanos, Timing.PROBE_NANOS)) {
             Message.Query query = Message.Query.RECORD_ONLY;
-            boolean mayResume = !t.node.isNew() && t.record().role() == Role.PRIMARY;
+            boolean mayResume = t.node.wasPrimary();
             long call = t.send(mayResume ? query.comparing(t.node.content) : query);
-            t.peer.probe = PeerState.Attempt.inFlight(call, t.nanos);
+            t.peer.probeSent(call, t.nanos);
         }
     }
 
@@ -119,31 +124,34 @@ final class RoleNegotiation {
             decide(t, known);
         } else if (outcome instanceof Event.Refused(long _, Refusal refusal) && refusal.code() == Refusal.Code.OTHER) {
             t.report(refusal.reason());
-        } else if (outcome instanceof Event.Unreachable
-                && t.settings.arbitrated()
-                && t.record().role() == Role.PRIMARY
-                && t.silentNanos() > Timing.REJOIN_NANOS) {
+        } else if (outcome instanceof Event.Unreachable && mayClaimRole(t)) {
             Promotion.claimRole(t);
         }
     }
 
+    /// Whether a former primary has waited long enough for its peer to ask the arbiter instead.
+    private static boolean mayClaimRole(PairTransition t) {
+        return t.settings.arbitrated() && t.node.wasPrimary() && t.silentNanos() > Timing.REJOIN_NANOS;
+    }
+
     private static void decide(PairTransition t, Message.Known known) {
         DurableRecord ours = t.record();
-        t.node.owner = Ownership.newer(t.node.owner, known.details().owner());
+        t.node.learnOwner(known.details().owner());
         if (CrashRecovery.wasRestored(t, known)
                 && !t.node.allowOverwrite
                 && t.node.diskIdentity != DiskIdentity.CHANGED) {
             t.report(CrashRecovery.RESTORED);
-            t.node.diskIdentity = DiskIdentity.CHANGED;
-            t.node.lastSynced = Optional.empty();
+            t.node.distrustDisk();
             long _ = t.store(ours);
         }
         boolean unfit = ours.standing() == Standing.STALE || t.node.diskFailure.isPresent();
-        if ((unfit && CrashRecovery.isFollowedBy(t, known)) || CrashRecovery.handsOver(t, known)) {
+        boolean peerHasBetterCopy = unfit && CrashRecovery.isFollowedBy(t, known);
+        if (peerHasBetterCopy || CrashRecovery.handsOver(t, known)) {
             PairDemotion.requestTakeOver(t, Requester.SELF, Message.TakeOver.from(ours));
             return;
         }
-        if (unfit || (t.node.diskIdentity == DiskIdentity.CHANGED && !t.node.allowOverwrite)) {
+        boolean distrusted = t.node.diskIdentity == DiskIdentity.CHANGED && !t.node.allowOverwrite;
+        if (unfit || distrusted) {
             return;
         }
         if (StartDecision.isBehind(ours, known.record())) {
@@ -161,8 +169,9 @@ final class RoleNegotiation {
 
     /// Whether the peer has lost its record, and with its disk any write that this node lacks.
     private static boolean hasNoCopy(Message.Known peer) {
-        return peer.record().isEmpty()
-                && (peer.content().looksBlank() || peer.content() == DiskContent.EXPENDABLE || peer.allowOverwrite());
+        boolean mayBeOverwritten =
+                peer.content().looksBlank() || peer.content() == DiskContent.EXPENDABLE || peer.allowOverwrite();
+        return peer.record().isEmpty() && mayBeOverwritten;
     }
 
     private static void resume(PairTransition t, Message.Known known) {
@@ -178,13 +187,15 @@ final class RoleNegotiation {
             Promotion.resumeRole(t);
         } else {
             long call = t.send(new Message.PeerStale(t.branch(t.random())));
-            t.node.operation =
-                    new PairOperation.Negotiating(PairOperation.Negotiating.Stage.OUTDATING, call, Requester.SELF);
+            t.await(new PairOperation.Negotiating(PairOperation.Negotiating.Stage.OUTDATING, call, Requester.SELF));
         }
     }
 
-    /// Whether the request that ends the peer's resync may still be on its way, and would make the peer eligible for
-    /// promotion.
+    /// Whether the peer's resync may still end.
+    ///
+    /// This node may have crashed after it sent the checkpoint that ends the resync, and that request can arrive
+    /// after the peer has answered the probe. The peer would then be eligible for promotion although it has
+    /// reported an inconsistent disk, so it must store that it is outdated before this node serves.
     private static boolean mayCompleteResync(DurableRecord ours, DurableRecord theirs) {
         return ours.standing() == Standing.CHECKPOINTING
                 && ours.identity().generation().equals(theirs.identity().generation());
@@ -195,8 +206,7 @@ final class RoleNegotiation {
     static void confirmSolePrimary(PairTransition t) {
         t.act(new Action.ShutGuest());
         long call = t.send(new Message.PeerStale(t.record().identity()));
-        t.node.operation =
-                new PairOperation.Negotiating(PairOperation.Negotiating.Stage.CONFIRMING, call, Requester.SELF);
+        t.await(new PairOperation.Negotiating(PairOperation.Negotiating.Stage.CONFIRMING, call, Requester.SELF));
     }
 
     private static void confirmed(PairTransition t, Event outcome) {
@@ -215,7 +225,7 @@ final class RoleNegotiation {
     /// Begins the first promotion of a disk that was never in a pair.
     private static void beginFirstPromotion(PairTransition t, Requester requester) {
         long call = t.send(Message.Query.RECORD_ONLY.comparing(t.node.content));
-        t.node.operation = new PairOperation.Negotiating(PairOperation.Negotiating.Stage.FOUNDING, call, requester);
+        t.await(new PairOperation.Negotiating(PairOperation.Negotiating.Stage.FOUNDING, call, requester));
     }
 
     /// Whether the node has asked its peer for consent to the pair's first promotion.

@@ -36,7 +36,7 @@ final class SecondaryCheckpoint {
         if (SecondarySession.isNext(t, requester, message.session(), message.generation(), message.epoch())) {
             t.heard();
             long ticket = SecondarySide.fence(t, "the primary ends the session");
-            t.node.operation = new Swapping(Stage.FENCING, ticket, requester, Kind.LAST, message.epoch());
+            t.await(new Swapping(Stage.FENCING, ticket, requester, Kind.LAST, message.epoch()));
         }
     }
 
@@ -48,15 +48,15 @@ final class SecondaryCheckpoint {
             t.reject(requester, "this node has no checkpoint to begin from");
         } else {
             long ticket = SecondarySide.fence(t, "a local checkpoint");
-            t.node.operation = new Swapping(
-                    Stage.FENCING, ticket, requester, Kind.LOCAL, t.record().epoch() + 1);
+            t.await(new Swapping(
+                    Stage.FENCING, ticket, requester, Kind.LOCAL, t.record().epoch() + 1));
         }
     }
 
     private static void drain(PairTransition t, Swapping operation) {
         Optional<Identity> next =
                 Optional.of(t.record().identity().at(operation.epoch())).filter(_ -> t.node.mode != Mode.SYNC);
-        t.node.operation = operation.at(Stage.DRAINING, t.drain(next));
+        t.await(operation.at(Stage.DRAINING, t.drain(next)));
     }
 
     static void advance(PairTransition t, Swapping operation) {
@@ -82,7 +82,7 @@ final class SecondaryCheckpoint {
             StandbyGuest.commit(t);
             store(t, operation);
         } else if (t.peer.connected) {
-            t.node.operation = operation.at(Stage.WAITING_FOR_MEMORY, 0);
+            t.await(operation.at(Stage.WAITING_FOR_MEMORY, 0));
         } else {
             t.act(new Action.OpenGuest());
             t.abort("the primary was lost before the guest's memory had arrived");
@@ -106,8 +106,7 @@ final class SecondaryCheckpoint {
             record = record.as(Standing.FOLLOWING)
                     .withVolatileBuffers(t.settings.volatileBuffers() || t.node.mode == Mode.SYNC);
         }
-        t.node.operation =
-                operation.at(Stage.STORING, t.store(operation.kind() == Kind.LAST ? record.closed() : record));
+        t.await(operation.at(Stage.STORING, t.store(operation.kind() == Kind.LAST ? record.closed() : record)));
     }
 
     private static void swap(PairTransition t, Swapping operation) {

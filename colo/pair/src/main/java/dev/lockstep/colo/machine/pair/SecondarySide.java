@@ -69,7 +69,7 @@ final class SecondarySide {
     /// resync copies every write since the last flush of both disks.
     static void leaveAfterLostWrites(PairTransition t) {
         if (t.node.lostUnflushedWrites && t.node.isIdle() && t.peer.session.isPresent()) {
-            t.node.operation = new PairOperation.EndingSession(fence(t, "the local disk has failed a flush"));
+            t.await(new PairOperation.EndingSession(fence(t, "the local disk has failed a flush")));
         }
     }
 
@@ -91,8 +91,8 @@ final class SecondarySide {
             return;
         }
         if (t.node.isIdle()) {
-            t.node.operation = new PairOperation.DroppingSnapshot(
-                    PairOperation.DroppingSnapshot.Stage.DRAINING, t.drain(Optional.empty()));
+            t.await(new PairOperation.DroppingSnapshot(
+                    PairOperation.DroppingSnapshot.Stage.DRAINING, t.drain(Optional.empty())));
         } else {
             t.defer(cause);
         }
@@ -106,9 +106,9 @@ final class SecondarySide {
             t.idle();
         } else {
             evictGuests(t, "a resync");
-            t.node.operation = new PairOperation.DroppingSnapshot(
+            t.await(new PairOperation.DroppingSnapshot(
                     PairOperation.DroppingSnapshot.Stage.STORING,
-                    t.store(t.record().withoutCheckpoint()));
+                    t.store(t.record().withoutCheckpoint())));
         }
     }
 
@@ -197,8 +197,8 @@ final class SecondarySide {
     /// Begins to store that the primary has continued alone.
     static void outdate(PairTransition t, Requester requester) {
         StandbyGuest.discard(t, "the primary has continued alone");
-        t.node.operation = new PairOperation.Outdating(
-                PairOperation.Outdating.Stage.FENCING, fence(t, "the primary has continued alone"), requester);
+        t.await(new PairOperation.Outdating(
+                PairOperation.Outdating.Stage.FENCING, fence(t, "the primary has continued alone"), requester));
     }
 
     private static void outdate(PairTransition t, PairOperation.Outdating operation) {
@@ -212,10 +212,10 @@ final class SecondarySide {
                     t.node.diskIdentity = DiskIdentity.CHANGED;
                 }
                 DurableRecord stale = t.record().as(Standing.STALE);
-                t.node.operation = new PairOperation.Outdating(
+                t.await(new PairOperation.Outdating(
                         PairOperation.Outdating.Stage.STORING,
                         t.store(hasCheckpoint ? stale : stale.withoutCheckpoint()),
-                        operation.requester());
+                        operation.requester()));
                 return;
             }
             t.degradeTo(State.STALE, "the primary has continued alone");
@@ -236,7 +236,7 @@ final class SecondarySide {
         if (t.peer.connected) {
             t.reject(requester, SecondarySession.NOT_PRIMARY);
         } else {
-            t.node.operation = new Growing(Growing.Stage.FENCING, fence(t, "resize"), requester, request);
+            t.await(new Growing(Growing.Stage.FENCING, fence(t, "resize"), requester, request));
         }
     }
 
@@ -251,8 +251,7 @@ final class SecondarySide {
                 && t.record().open()) {
             t.node.restarted = true;
             t.node.hasPreSyncSnapshot = false;
-            t.node.operation =
-                    operation.at(Growing.Stage.STORING, t.store(t.record().withoutCheckpoint()));
+            t.await(operation.at(Growing.Stage.STORING, t.store(t.record().withoutCheckpoint())));
         } else {
             SecondarySession.grow(t, operation);
         }
@@ -284,7 +283,7 @@ final class SecondarySide {
             case Order.Quit _ -> {
                 t.node.stopping &= t.node.state == State.RUNNING;
                 t.act(new Action.ShutGuest());
-                t.node.operation = new Operation.Stopping(fence(t, "the node was asked to stop"), requester);
+                t.await(new Operation.Stopping(fence(t, "the node was asked to stop"), requester));
             }
             case Order.AwaitRestart _ -> t.reject(requester, "a pair has no members");
             case Order.AboutSnapshots _ -> t.reject(requester, "a pair has no snapshots");
@@ -295,7 +294,7 @@ final class SecondarySide {
     /// Exits after the session has been closed. A node that leaves a running primary first stores that it is outdated.
     private static void stop(PairTransition t, Requester requester) {
         if (t.node.stopping && t.settings.reliesOnPeer(t.node.mode) && t.sharesHistory()) {
-            t.node.operation = new Operation.Stopping(t.store(t.record().as(Standing.STALE)), requester);
+            t.await(new Operation.Stopping(t.store(t.record().as(Standing.STALE)), requester));
         } else {
             t.exit(requester);
         }
@@ -325,8 +324,8 @@ final class SecondarySide {
         if (operation instanceof PairOperation.DroppingSnapshot dropping) {
             // Buffers whose files have failed would otherwise fail every later resync too.
             if (dropping.stage() == PairOperation.DroppingSnapshot.Stage.DRAINING) {
-                t.node.operation = new PairOperation.DroppingSnapshot(
-                        PairOperation.DroppingSnapshot.Stage.FENCING, fence(t, reason));
+                t.await(new PairOperation.DroppingSnapshot(
+                        PairOperation.DroppingSnapshot.Stage.FENCING, fence(t, reason)));
                 return;
             }
             if (dropping.stage() == PairOperation.DroppingSnapshot.Stage.FENCING) {
