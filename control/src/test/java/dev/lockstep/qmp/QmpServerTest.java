@@ -186,7 +186,9 @@ class QmpServerTest {
             assertTrue(client.refusal("{ \"execute\": }").startsWith("GenericError: JSON parse"));
             assertTrue(client.refusal("{'a': @ 1 }\n").startsWith("GenericError: JSON parse"));
             assertTrue(client.refusal("]]]]]]]]]]]\n").startsWith("GenericError: JSON parse"));
-            assertEquals("GenericError: JSON parse error, Duplicate field 'a'", client.refusal("{'a': 1, 'a': 2}"));
+            assertEquals(
+                    "GenericError: JSON parse error, Duplicate Object property \"a\"",
+                    client.refusal("{'a': 1, 'a': 2}"));
             assertTrue(client.refusal("garbage ").startsWith("GenericError: JSON parse"));
             assertTrue(client.refusal("{'open': \"no end\n").startsWith("GenericError: JSON"));
             client.send("{'open': [[[ 'no end");
