@@ -7,6 +7,8 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.colo.machine.Role;
+import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.cli.common.Converters;
 import dev.lockstep.cli.img.ImgCommand;
 import dev.lockstep.cli.vm.VmCommand;
@@ -182,6 +184,13 @@ class CommandLineTest {
         for (String local : List.of("127.0.0.1:1", "[::1]:1", "localhost:1", "unix:/run/x")) {
             assertDoesNotThrow(() -> node("vm1", local, false));
         }
+    }
+
+    @Test
+    void the_name_of_the_pair_is_the_export_of_the_secondary() {
+        NodeOptions.Builder options = NodeOptions.builder("vm2", Disks.lone(Path.of("P.raw"), "raw")).role(Role.PRIMARY).peer(NbdUri.parse("nbd://127.0.0.1:1/vm1"), Address.parse("127.0.0.1:2")).export(Address.parse("unix:/run/p")).monitor(Address.parse("unix:/run/x"));
+        IllegalArgumentException refused = assertThrows(IllegalArgumentException.class, options::build);
+        assertTrue(refused.toString().contains("'vm1'"), refused::toString);
     }
 
     private static void collect(CommandLine command, List<CommandLine> all) {

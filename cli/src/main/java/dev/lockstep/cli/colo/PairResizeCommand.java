@@ -4,7 +4,6 @@ import dev.lockstep.cli.common.Converters;
 import dev.lockstep.cli.common.MonitorOption;
 import dev.lockstep.colo.machine.State;
 import dev.lockstep.qmp.Json;
-import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.util.concurrent.Callable;
 import picocli.CommandLine.Command;
@@ -58,21 +57,14 @@ final class PairResizeCommand implements Callable<Integer> {
     }
 
     /// Requests the new size. Returns the node's status once the disk has it, and an empty object until then.
-    private JsonNode grown() throws QmpException, InterruptedException {
-        try {
-            JsonNode status = primaryStatus();
-            // A restarted primary is a secondary at first, and would take the request for that of its peer.
-            if (!status.path("role").asString().equals("primary")
-                    && !status.path("state").asString().equals(State.RUNNING.label())) {
-                return Json.object();
-            }
-            return grow(size.count()) < size.count() ? Json.object() : monitor.execute("colo-status", Json.object());
-        } catch (QmpException e) {
-            throw e;
-        } catch (IOException _) {
-            // A node of release 0.2.0-beta1 restarts its monitor during a resize.
+    private JsonNode grown() throws IOException, InterruptedException {
+        JsonNode status = primaryStatus();
+        // A restarted primary is a secondary at first, and would take the request for that of its peer.
+        if (!status.path("role").asString().equals("primary")
+                && !status.path("state").asString().equals(State.RUNNING.label())) {
             return Json.object();
         }
+        return grow(size.count()) < size.count() ? Json.object() : monitor.execute("colo-status", Json.object());
     }
 
     private JsonNode primaryStatus() throws IOException, InterruptedException {

@@ -4,7 +4,6 @@ import dev.lockstep.cli.common.MonitorOption;
 import dev.lockstep.cli.common.ServerConfig;
 import dev.lockstep.colo.machine.Member;
 import dev.lockstep.qmp.Json;
-import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.concurrent.Callable;
@@ -44,13 +43,9 @@ final class SwitchoverCommand implements Callable<Integer> {
     @Override
     public Integer call() throws IOException, InterruptedException {
         try (PrimaryMonitor primary = PrimaryMonitor.connect(monitor)) {
-            if (primary.status().has("mode") || to != null) {
-                JsonNode _ = primary.execute(
-                        "colo-switchover",
-                        to == null ? Json.object() : Json.object().put("to", target(primary, to)));
-            } else {
-                switchOverByRestart();
-            }
+            JsonNode _ = primary.execute(
+                    "colo-switchover",
+                    to == null ? Json.object() : Json.object().put("to", target(primary, to)));
             if (primary.hasMembers()) {
                 awaitMembers();
             }
@@ -93,34 +88,5 @@ final class SwitchoverCommand implements Callable<Integer> {
                         .map(Member::monitor)
                         .findFirst()
                         .orElse(name);
-    }
-
-    /// Switches over a node of release 0.2.0-beta1, whose monitor ends with its role and then returns.
-    private void switchOverByRestart() throws IOException, InterruptedException {
-        try {
-            JsonNode _ = monitor.execute("colo-switchover", Json.object());
-        } catch (QmpException e) {
-            throw e;
-        } catch (IOException _) {
-            // The monitor may end before its reply is sent.
-        }
-        long deadline = System.nanoTime() + MonitorOption.CONNECT_TIMEOUT.toNanos();
-        while (!isSecondary()) {
-            if (System.nanoTime() - deadline >= 0) {
-                throw new IOException("the peer did not take over; the logs of both nodes show why");
-            }
-            LockSupport.parkNanos(POLL_NANOS);
-        }
-    }
-
-    private boolean isSecondary() throws InterruptedException {
-        try {
-            return monitor.execute("colo-status", Json.object())
-                    .path("role")
-                    .asString()
-                    .equals("secondary");
-        } catch (IOException _) {
-            return false;
-        }
     }
 }

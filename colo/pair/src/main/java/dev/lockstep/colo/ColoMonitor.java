@@ -15,7 +15,6 @@ import java.time.InstantSource;
 import java.util.List;
 import java.util.Locale;
 import java.util.function.Supplier;
-import org.jspecify.annotations.Nullable;
 import tools.jackson.databind.JsonNode;
 import tools.jackson.databind.node.ObjectNode;
 
@@ -45,14 +44,10 @@ public final class ColoMonitor implements AutoCloseable {
     /// @param side supplies the node at each command, so that the monitor can listen before the node
     ///     exists; until then it may throw an unchecked exception
     public ColoMonitor(Supplier<Side> side) {
-        this(new QmpServer(BuildVersion.qmpVersion(), InstantSource.system()), side);
-    }
-
-    private ColoMonitor(QmpServer server, Supplier<Side> side) {
-        this.server = server;
+        server = new QmpServer(BuildVersion.qmpVersion(), InstantSource.system());
         quorums = new QuorumEvents(server);
 
-        new PairCommands(side).commands().forEach(command -> command.register(server));
+        register(new PairCommands(side).commands());
         List.of(EXIT, FILLING, CHANGED, EPOCH).forEach(server::announce);
         daemon = new Daemon(server);
         daemon.answerQuit();
@@ -142,41 +137,5 @@ public final class ColoMonitor implements AutoCloseable {
 
     private static String lower(Enum<?> constant) {
         return constant.name().toLowerCase(Locale.ROOT);
-    }
-
-    /// Adds the commands of a pair to the caller's server.
-    ///
-    /// @deprecated use [#ColoMonitor(Supplier)]
-    @Deprecated
-    public static ColoMonitor register(QmpServer server, Supplier<Side> side) {
-        return new ColoMonitor(server, side);
-    }
-
-    /// The kind of request that a quorum child failed.
-    ///
-    /// @deprecated use [QuorumEvent.Operation]
-    @Deprecated
-    public enum QuorumOperation {
-        READ,
-        WRITE,
-        FLUSH
-    }
-
-    /// Emits `QUORUM_REPORT_BAD`.
-    ///
-    /// @deprecated use [#report]
-    @Deprecated
-    public void quorumReportBad(
-            QuorumOperation operation, @Nullable String error, String nodeName, long offset, long length) {
-        report(new QuorumEvent.ReportBad(
-                QuorumEvent.Operation.valueOf(operation.name()), error, nodeName, offset, length));
-    }
-
-    /// Emits `QUORUM_FAILURE`.
-    ///
-    /// @deprecated use [#report]
-    @Deprecated
-    public void quorumFailure(String reference, long offset, long length) {
-        report(new QuorumEvent.Failure(reference, offset, length));
     }
 }

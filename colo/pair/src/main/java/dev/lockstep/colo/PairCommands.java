@@ -326,7 +326,7 @@ public record PairCommands(Supplier<Side> side) {
     /// even if that guest has not connected yet.
     private FailoverTo managersTarget() {
         Status status = side.get().status();
-        boolean colo = status.health() == null || status.health().mode() == Mode.COLO;
+        boolean colo = status.health().mode() == Mode.COLO;
         return colo && status.generation() != null
                 ? FailoverTo.CHECKPOINT
                 : side.get().defaultFailoverTarget();
@@ -334,8 +334,7 @@ public record PairCommands(Supplier<Side> side) {
 
     private JsonNode runState() {
         Status status = side.get().status();
-        boolean running = status.state() != State.FAILED
-                && (status.health() == null || status.health().disk() != DiskState.FAILED);
+        boolean running = status.state() != State.FAILED && status.health().disk() != DiskState.FAILED;
         return Json.object()
                 .put("running", running)
                 .put("singlestep", false)

@@ -1,7 +1,6 @@
 package dev.lockstep.colo;
 
 import com.fasterxml.jackson.annotation.JsonInclude;
-import dev.lockstep.block.file.CacheMode;
 import dev.lockstep.colo.machine.FailoverTo;
 import dev.lockstep.colo.machine.Member;
 import dev.lockstep.nbd.Address;
@@ -9,7 +8,6 @@ import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.util.List;
-import java.util.Set;
 import org.jspecify.annotations.Nullable;
 import tools.jackson.databind.JsonNode;
 import tools.jackson.databind.node.ObjectNode;
@@ -85,20 +83,13 @@ public interface Side extends AutoCloseable {
         public Verified(long endBytes, long diskBytes, List<Range> differing, List<Vote> votes) {
             this(endBytes, diskBytes, differing, votes, List.of());
         }
-
-        /// Creates the result of a pair, which does not vote.
-        public Verified(long endBytes, long diskBytes, List<Range> differing) {
-            this(endBytes, diskBytes, differing, List.of());
-        }
     }
 
     /// Returns a snapshot of the node's status. It never waits for I/O or for the peer.
     Status status();
 
     /// Runs a command of the node's monitor.
-    default JsonNode execute(String command, ObjectNode arguments) throws IOException, InterruptedException {
-        throw SideQueries.unsupported(command);
-    }
+    JsonNode execute(String command, ObjectNode arguments) throws IOException, InterruptedException;
 
     /// Takes a checkpoint on both nodes. On a secondary without a session, discards its guest's writes
     /// instead. Rejected in sync mode, and on a secondary that is in a session.
@@ -113,9 +104,7 @@ public interface Side extends AutoCloseable {
 
     /// Returns the target of `lockstep colo failover` without `--to`. It is the latest write, unless a second guest has
     /// run on this node or only its checkpoint is consistent.
-    default FailoverTo defaultFailoverTarget() {
-        return FailoverTo.LATEST;
-    }
+    FailoverTo defaultFailoverTarget();
 
     /// Connects a degraded primary to a secondary and starts a resync while the guest runs. The
     /// previous peer receives only the out-of-sync blocks. Returns once the copy has begun.
@@ -127,76 +116,49 @@ public interface Side extends AutoCloseable {
     /// other. Rejected if the node knows no peer.
     ///
     /// @param force overwrite even a secondary that was promoted or is newer
-    default void resync(boolean force) throws IOException, InterruptedException {
-        throw SideQueries.unsupported("colo-resync without a secondary");
-    }
+    void resync(boolean force) throws IOException, InterruptedException;
 
     /// Returns the limit for the resyncs that this node runs as the primary, in bytes per second; 0 for none.
-    default long resyncRate() throws QmpException {
-        throw SideQueries.unsupported("colo-query-resync-rate");
-    }
+    long resyncRate() throws QmpException;
 
     /// Sets [#resyncRate] until the node stops, also for a resync in progress. Rejected on the target of a resync.
-    default void setResyncRate(long bytesPerSecond) throws QmpException {
-        throw SideQueries.unsupported("colo-set-resync-rate");
-    }
+    void setResyncRate(long bytesPerSecond) throws QmpException;
 
     /// Compares the in-sync disks from an offset on, for about a second. Rejected on a secondary.
     ///
     /// @param repair whether to copy the ranges that differ to the secondary. On a volume with members,
     ///     the copies that fail their checksums or are outvoted are rewritten instead, even the primary's
-    default Verified verify(long offset, boolean repair) throws IOException {
-        throw SideQueries.unsupported("colo-verify");
-    }
+    Verified verify(long offset, boolean repair) throws IOException;
 
     /// Repairs like [#verify], and takes one member's data where neither the checksums nor a majority decide.
     /// The copies of a pair are named `primary` and `secondary`.
-    default Verified repair(long offset, String preferred) throws IOException {
-        throw SideQueries.unsupported("colo-verify");
-    }
+    Verified repair(long offset, String preferred) throws IOException;
 
     /// Swaps the primary and the secondary without data loss. Returns when the peer has taken over.
     /// Rejected on a secondary, and on a node without automatic role selection.
-    default void switchover() throws IOException {
-        throw SideQueries.unsupported("colo-switchover");
-    }
+    void switchover() throws IOException;
 
     /// Makes a member the primary without data loss, like [#switchover()].
-    default void switchover(String member) throws IOException {
-        throw SideQueries.unsupported("colo-switchover to a member");
-    }
+    void switchover(String member) throws IOException;
 
     /// Adds a member, which is then resynchronised. A running pair gets a membership record first. This and the
     /// following changes are rejected on a secondary, return when the record is stored, and may be repeated.
-    default void addMember(Member member) throws IOException, InterruptedException {
-        throw SideQueries.unsupported("adding a member");
-    }
+    void addMember(Member member) throws IOException, InterruptedException;
 
     /// Removes a member.
     ///
     /// @param force remove it even if too few members are in sync without it
-    default void removeMember(String name, boolean force) throws IOException, InterruptedException {
-        throw SideQueries.unsupported("removing a member");
-    }
+    void removeMember(String name, boolean force) throws IOException, InterruptedException;
 
     /// Sets below how many members in sync writes wait; 0 for the default.
-    default void setMinReplicas(int count) throws IOException, InterruptedException {
-        throw SideQueries.unsupported("setting the minimum number of replicas");
-    }
-
-    /// Sets the hosts whose clients may write; none for all.
-    default void setWriters(Set<String> hosts) throws IOException, InterruptedException {
-        throw SideQueries.unsupported("setting the hosts that may write");
-    }
+    void setMinReplicas(int count) throws IOException, InterruptedException;
 
     /// Grows a disk to at least the given size. On the primary, this grows it on both nodes. A node
     /// without automatic role selection does not grow its image.
     ///
     /// @param disk the disk's name; empty for a pair's only disk
     /// @return the disk's size on this node, in bytes
-    default long grow(String disk, long bytes) throws IOException, InterruptedException {
-        throw SideQueries.unsupported("colo-grow");
-    }
+    long grow(String disk, long bytes) throws IOException, InterruptedException;
 
     /// Lets a primary continue without a replica, whatever its `--on-peer-loss` is. The caller confirms
     /// that the secondary is gone. Rejected on a secondary.
@@ -205,11 +167,8 @@ public interface Side extends AutoCloseable {
     /// Returns how long the last checkpoint suspended the guest's I/O. Rejected on a secondary.
     Pause lastPause() throws QmpException;
 
-    /// Returns the export of each disk, with the port that was chosen. An implementation overrides this
-    /// method or [#guestExport].
-    default List<NbdUri> guestExports() {
-        return List.of(guestExport());
-    }
+    /// Returns the export of each disk, with the port that was chosen.
+    List<NbdUri> guestExports();
 
     /// Waits until the monitor receives `quit`, or the node ends because of a failure.
     ///
@@ -221,50 +180,6 @@ public interface Side extends AutoCloseable {
     @Override
     void close() throws IOException;
 
-    /// An entry of `query-block-exports`.
-    ///
-    /// @deprecated use [#execute]
-    @Deprecated
-    record ExportInfo(String id, String nodeName, boolean shuttingDown) {}
-
-    /// An entry of `query-named-block-nodes`.
-    ///
-    /// @deprecated use [#execute]
-    @Deprecated
-    record NodeInfo(
-            String name,
-            String driver,
-            String file,
-            long sizeBytes,
-            CacheMode cache,
-            @Nullable String backing) {}
-
-    /// Lists the exports.
-    ///
-    /// @deprecated execute `query-block-exports`
-    @Deprecated
-    default List<ExportInfo> exports() {
-        return SideQueries.exports(this);
-    }
-
-    /// Lists the nodes of the block graph.
-    ///
-    /// @deprecated execute `query-named-block-nodes`
-    @Deprecated
-    default List<NodeInfo> nodes() {
-        return SideQueries.nodes(this);
-    }
-
-    /// Returns the export of the first disk.
-    ///
-    /// @deprecated use [#guestExports]
-    @Deprecated
-    default NbdUri guestExport() {
-        return guestExports().getFirst();
-    }
-
     /// Makes [#awaitQuit] return, as the monitor's `quit` does.
-    default void quit() {
-        JsonNode _ = SideQueries.execute(this, "quit");
-    }
+    void quit();
 }

@@ -65,7 +65,7 @@ public record Status(
         @Nullable String listen,
         String monitor,
         @Nullable Policy policy,
-        @Nullable Health health) {
+        Health health) {
     /// The state of a node's disk, connection, arbiter and clients.
     ///
     /// @param mode `sync`, `checkpoint` or `colo`
@@ -96,62 +96,7 @@ public record Status(
             @Nullable String pairId,
             @Nullable Verification verification,
             @Nullable Replicas replicas,
-            @Nullable Integrity integrity) {
-        /// Creates a report with the [#integrity] of `replicas`.
-        public Health(
-                Mode mode,
-                DiskState disk,
-                String connection,
-                @Nullable String arbiter,
-                @Nullable Long outOfSyncBytes,
-                @Nullable Boolean canServe,
-                Clients clients,
-                @Nullable Hook hook,
-                @Nullable String pairId,
-                @Nullable Verification verification,
-                @Nullable Replicas replicas) {
-            this(
-                    mode,
-                    disk,
-                    connection,
-                    arbiter,
-                    outOfSyncBytes,
-                    canServe,
-                    clients,
-                    hook,
-                    pairId,
-                    verification,
-                    replicas,
-                    replicas == null ? null : replicas.integrity());
-        }
-
-        /// Creates a report without [#verification] and [#replicas].
-        public Health(
-                Mode mode,
-                DiskState disk,
-                String connection,
-                @Nullable String arbiter,
-                @Nullable Long outOfSyncBytes,
-                @Nullable Boolean canServe,
-                Clients clients,
-                @Nullable Hook hook,
-                @Nullable String pairId) {
-            this(mode, disk, connection, arbiter, outOfSyncBytes, canServe, clients, hook, pairId, null, null);
-        }
-
-        /// Creates a report without [#pairId].
-        public Health(
-                Mode mode,
-                DiskState disk,
-                String connection,
-                @Nullable String arbiter,
-                @Nullable Long outOfSyncBytes,
-                @Nullable Boolean canServe,
-                Clients clients,
-                @Nullable Hook hook) {
-            this(mode, disk, connection, arbiter, outOfSyncBytes, canServe, clients, hook, null);
-        }
-    }
+            @Nullable Integrity integrity) {}
 
     /// The members of a volume that has a membership record, or is configured to get one.
     ///
@@ -169,18 +114,7 @@ public record Status(
             @Nullable Integer inSyncReplicas,
             @Nullable String holdReason,
             List<Replica> members,
-            @Nullable Integrity integrity) {
-        /// Creates a report without [#integrity].
-        public Replicas(
-                String node,
-                @Nullable String primary,
-                @Nullable Integer minReplicas,
-                @Nullable Integer inSyncReplicas,
-                @Nullable String holdReason,
-                List<Replica> members) {
-            this(node, primary, minReplicas, inSyncReplicas, holdReason, members, null);
-        }
-    }
+            @Nullable Integrity integrity) {}
 
     /// One member, as a node sees it.
     ///
@@ -224,50 +158,6 @@ public record Status(
     /// @param result `running`, `succeeded` or `failed`
     public record Hook(String name, String result, @Nullable String error) {}
 
-    /// Creates a status without [#health].
-    public Status(
-            String name,
-            Role role,
-            State state,
-            long epoch,
-            @Nullable String generation,
-            boolean inSync,
-            boolean holdsWrites,
-            long bufferedBytes,
-            long droppedBytes,
-            @Nullable String buffers,
-            @Nullable BufferUse bufferUse,
-            @Nullable Peer peer,
-            @Nullable SyncProgress sync,
-            @Nullable String error,
-            @Nullable String advice,
-            List<Disk> disks,
-            @Nullable String listen,
-            String monitor,
-            @Nullable Policy policy) {
-        this(
-                name,
-                role,
-                state,
-                epoch,
-                generation,
-                inSync,
-                holdsWrites,
-                bufferedBytes,
-                droppedBytes,
-                buffers,
-                bufferUse,
-                peer,
-                sync,
-                error,
-                advice,
-                disks,
-                listen,
-                monitor,
-                policy,
-                null);
-    }
-
     /// One disk of the node.
     ///
     /// @param name the name of its export
@@ -308,21 +198,11 @@ public record Status(
     /// The progress of a resync.
     ///
     /// @param secondsLeft estimated from the average rate; 0 before anything is copied
-    public record SyncProgress(long copiedBytes, long totalBytes, long secondsLeft) {
-        /// Creates a progress report without an estimate.
-        ///
-        /// @deprecated use the form that takes the time left
-        @Deprecated
-        public SyncProgress(long copiedBytes, long totalBytes) {
-            this(copiedBytes, totalBytes, 0);
-        }
-    }
+    public record SyncProgress(long copiedBytes, long totalBytes, long secondsLeft) {}
 
     /// Returns the members of the volume; none for a pair.
     public List<Replica> members() {
-        return health == null || health.replicas() == null
-                ? List.of()
-                : health.replicas().members();
+        return health.replicas() == null ? List.of() : health.replicas().members();
     }
 
     /// Returns the role as JSON shows it.
@@ -354,73 +234,20 @@ public record Status(
         ArrayNode each = json.putArray("disks");
         disks.forEach(disk -> each.add(Json.of(disk)));
         json.set("policy", policy == null ? null : Json.of(policy));
-        if (health != null) {
-            json.put("mode", health.mode().label())
-                    .put("disk", health.disk().label())
-                    .put("connection", health.connection())
-                    .put("arbiter", health.arbiter())
-                    .put("outOfSyncBytes", health.outOfSyncBytes())
-                    .put("canServe", health.canServe())
-                    .put("pairId", health.pairId());
-            json.set("clients", Json.of(health.clients()));
-            json.set("hook", health.hook() == null ? null : Json.of(health.hook()));
-            json.set("verification", health.verification() == null ? null : Json.of(health.verification()));
-            json.set("integrity", health.integrity() == null ? null : Json.of(health.integrity()));
-            if (health.replicas() != null) {
-                json.setAll(Json.of(health.replicas()));
-            }
+        json.put("mode", health.mode().label())
+                .put("disk", health.disk().label())
+                .put("connection", health.connection())
+                .put("arbiter", health.arbiter())
+                .put("outOfSyncBytes", health.outOfSyncBytes())
+                .put("canServe", health.canServe())
+                .put("pairId", health.pairId());
+        json.set("clients", Json.of(health.clients()));
+        json.set("hook", health.hook() == null ? null : Json.of(health.hook()));
+        json.set("verification", health.verification() == null ? null : Json.of(health.verification()));
+        json.set("integrity", health.integrity() == null ? null : Json.of(health.integrity()));
+        if (health.replicas() != null) {
+            json.setAll(Json.of(health.replicas()));
         }
         return json;
-    }
-
-    /// Creates the status of a node with one disk.
-    ///
-    /// @deprecated use the form that takes a list of disks
-    @Deprecated
-    public Status(
-            String name,
-            Role role,
-            State state,
-            long epoch,
-            @Nullable String generation,
-            boolean inSync,
-            boolean holdsWrites,
-            long bufferedBytes,
-            long droppedBytes,
-            @Nullable String buffers,
-            @Nullable Peer peer,
-            @Nullable SyncProgress sync,
-            @Nullable String error,
-            String export,
-            @Nullable String listen,
-            String monitor) {
-        this(
-                name,
-                role,
-                state,
-                epoch,
-                generation,
-                inSync,
-                holdsWrites,
-                bufferedBytes,
-                droppedBytes,
-                buffers,
-                null,
-                peer,
-                sync,
-                error,
-                null,
-                List.of(new Disk(name, "", 0, export, 0)),
-                listen,
-                monitor,
-                null);
-    }
-
-    /// Returns the export URI of the first disk.
-    ///
-    /// @deprecated use [#disks]
-    @Deprecated
-    public String export() {
-        return disks.getFirst().export();
     }
 }

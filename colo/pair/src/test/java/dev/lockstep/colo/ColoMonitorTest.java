@@ -12,7 +12,9 @@ import dev.lockstep.block.quorum.QuorumEvent;
 import dev.lockstep.colo.SecondaryOptions.Buffers;
 import dev.lockstep.colo.disk.PairNodes;
 import dev.lockstep.colo.machine.BufferUse;
+import dev.lockstep.colo.machine.DiskState;
 import dev.lockstep.colo.machine.FailoverTo;
+import dev.lockstep.colo.machine.Mode;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.State;
 import dev.lockstep.nbd.Address;
@@ -21,7 +23,7 @@ import dev.lockstep.qmp.Event;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpClient;
 import dev.lockstep.qmp.QmpException;
-import java.io.IOException;
+import java.lang.reflect.Proxy;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -48,7 +50,13 @@ class ColoMonitorTest {
 
     @BeforeEach
     void start() throws Exception {
-        monitor = new ColoMonitor(() -> replica);
+        Side side = (Side) Proxy.newProxyInstance(
+                Side.class.getClassLoader(),
+                new Class<?>[] {Side.class},
+                (_, method, arguments) -> Recorder.class
+                        .getMethod(method.getName(), method.getParameterTypes())
+                        .invoke(replica, arguments));
+        monitor = new ColoMonitor(() -> side);
         Address address = monitor.listen(new Address.Unix(directory.resolve("mon")), PairTls.NONE);
         client = QmpClient.connect(address, TIMEOUT, new QmpClient.Listener() {
             @Override
@@ -76,7 +84,11 @@ class ColoMonitorTest {
                         + "\"bufferUse\":{\"bytes\":30,\"limitBytes\":100},\"advice\":\"wait\","
                         + "\"disks\":[{\"name\":\"vm1\",\"file\":\"d.raw\",\"sizeBytes\":4096,"
                         + "\"export\":\"nbd://127.0.0.1:2/vm1\",\"offsetBytes\":0}],"
-                        + "\"policy\":{\"writes\":\"stop\",\"silentMs\":1,\"unansweredMs\":2,\"arbitrated\":false}}",
+                        + "\"policy\":{\"writes\":\"stop\",\"silentMs\":1,\"unansweredMs\":2,\"arbitrated\":false},"
+                        + "\"mode\":\"colo\",\"disk\":\"up-to-date\",\"connection\":\"connected\",\"arbiter\":null,"
+                        + "\"outOfSyncBytes\":null,\"canServe\":null,\"pairId\":\"cd\","
+                        + "\"clients\":{\"connections\":0,\"waitingRequests\":0,\"waitingFor\":null,\"owner\":false},"
+                        + "\"hook\":null,\"verification\":null,\"integrity\":null}",
                 run("colo-status", "{}"));
     }
 
@@ -195,13 +207,12 @@ class ColoMonitorTest {
         return client.execute(command, parsed, TIMEOUT).toString();
     }
 
-    /// A node stub that records the calls it receives.
-    private static final class Recorder implements Side {
+    /// The methods of [Side] that the tests reach. It records the calls that it receives.
+    static final class Recorder {
         private final List<String> calls = new CopyOnWriteArrayList<>();
         private volatile Role role = Role.SECONDARY;
         private volatile @Nullable String error;
 
-        @Override
         public Status status() {
             return new Status(
                     "vm1",
@@ -219,70 +230,53 @@ class ColoMonitorTest {
                     null,
                     error,
                     "wait",
-                    List.of(new Status.Disk(
-                            "vm1", "d.raw", 4096, guestExports().getFirst().format(), 0)),
+                    List.of(new Status.Disk("vm1", "d.raw", 4096, "nbd://127.0.0.1:2/vm1", 0)),
                     "nbd://127.0.0.1:3/vm1",
                     "127.0.0.1:4",
-                    new Status.Policy("stop", 1, 2, false));
+                    new Status.Policy("stop", 1, 2, false),
+                    new Status.Health(
+                            Mode.COLO,
+                            DiskState.UP_TO_DATE,
+                            "connected",
+                            null,
+                            null,
+                            null,
+                            new Status.Clients(0, 0, null, false),
+                            null,
+                            "cd",
+                            null,
+                            null,
+                            null));
         }
 
-        @Override
         public long checkpoint() {
             calls.add("checkpoint");
             return 8;
         }
 
-        @Override
-        public FailoverOutcome failover(FailoverTo to, boolean force) {
+        public Side.FailoverOutcome failover(FailoverTo to, boolean force) {
             calls.add("failover " + to + " " + force);
-            return new FailoverOutcome(4096, 5L);
+            return new Side.FailoverOutcome(4096, 5L);
         }
 
-        @Override
         public void resync(NbdUri secondary, Address secondaryMonitor, boolean force) {
             calls.add("resync " + secondary.format() + " " + secondaryMonitor + " " + force);
         }
 
-        @Override
-        public JsonNode execute(String command, ObjectNode arguments) {
-            throw new UnsupportedOperationException(command);
+        public Side.Verified verify(long offset, boolean repair) {
+            return new Side.Verified(offset + 5, 90, List.of(new Side.Range(offset, 1)), List.of());
         }
 
-        @Override
-        public Verified verify(long offset, boolean repair) {
-            return new Verified(offset + 5, 90, List.of(new Range(offset, 1)));
-        }
-
-        @Override
         public void switchover() {
             calls.add("switchover");
         }
 
-        @Override
-        public long grow(String disk, long bytes) {
-            calls.add("grow " + bytes);
-            return bytes;
-        }
-
-        @Override
         public void goAlone() {
             calls.add("go alone");
         }
 
-        @Override
-        public Pause lastPause() {
-            return new Pause(3, 2, 1);
+        public Side.Pause lastPause() {
+            return new Side.Pause(3, 2, 1);
         }
-
-        @Override
-        public List<NbdUri> guestExports() {
-            return List.of(NbdUri.parse("nbd://127.0.0.1:2/vm1"));
-        }
-
-        @Override
-        public void awaitQuit() throws IOException {}
-
-        @Override
-        public void close() {}
     }
 }

@@ -282,7 +282,7 @@ final class Nodes extends Redundancy {
 
     private static boolean serves(Status status) {
         return status.role() == Role.PRIMARY
-                && Boolean.TRUE.equals(Objects.requireNonNull(status.health()).canServe());
+                && Boolean.TRUE.equals(status.health().canServe());
     }
 
     private static boolean accepts(Step command) throws Exception {
@@ -460,7 +460,7 @@ final class Nodes extends Redundancy {
     }
 
     private Status.Health health(int copy) {
-        return Objects.requireNonNull(node(copy).status().health());
+        return node(copy).status().health();
     }
 
     @Override

@@ -267,7 +267,7 @@ class MemberDataIT {
     }
 
     private DiskState diskState(String name) {
-        return Objects.requireNonNull(node(name).status().health()).disk();
+        return node(name).status().health().disk();
     }
 
     private void crash(String name) throws IOException {

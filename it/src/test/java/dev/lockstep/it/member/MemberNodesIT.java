@@ -291,8 +291,7 @@ class MemberNodesIT {
     }
 
     private String waitingFor(String name) {
-        return String.valueOf(
-                Objects.requireNonNull(node(name).status().health()).clients().waitingFor());
+        return String.valueOf(node(name).status().health().clients().waitingFor());
     }
 
     private void crash(String name) throws IOException {

@@ -8,7 +8,6 @@ import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.it.Lockstep;
 import dev.lockstep.it.Peer;
-import dev.lockstep.it.Releases;
 import dev.lockstep.it.Rot;
 import dev.lockstep.it.Tool;
 import java.io.IOException;
@@ -20,39 +19,13 @@ import java.util.Map;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// Tests a pair's checksums beside other writers: a release without them, and programs that change a stopped node's
-/// disk.
+/// Tests a pair's checksums beside programs that change a stopped node's disk.
 @NeedsPeers
 class PairChecksumsIT {
     private static final int SIZE = 16 << 20;
 
     @TempDir
     private Path directory;
-
-    @Test
-    void an_upgraded_primary_gets_checksums_beside_its_released_peer_and_survives_a_downgrade() throws IOException {
-        Path released = Releases.launcher("754cf931");
-        try (Pair pair = new Pair(directory, SIZE);
-                Lockstep _ = Lockstep.start(released, pair.secondaryCommand(Pair.HEARTBEAT_TIMEOUT))) {
-            for (int pattern = 1; pattern <= 2; pattern++) {
-                try (Lockstep old =
-                        Lockstep.start(released, pair.primaryCommand("--sync", "full", Pair.HEARTBEAT_TIMEOUT))) {
-                    Pair.awaitState(pair.primaryMonitor(), "running");
-                    io("raw", old.uri(), "write -P %d 0 8k".formatted(pattern));
-                    stop(old);
-                }
-                Lockstep primary = pair.startPrimary();
-                awaitChecksums(pair.primaryMonitor());
-                Rot.flip(pair.primaryDisk, 0);
-
-                io("raw", primary.uri(), "read -P %d 0 8k".formatted(pattern));
-
-                assertEquals(
-                        1, pair.primaryStatus().at("/integrity/repairedBlocks").asInt());
-                stop(primary);
-            }
-        }
-    }
 
     @Test
     void qcow2_images_keep_their_checksums_until_another_program_writes_to_them() {

@@ -30,8 +30,7 @@ import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// Upgrades a pair of the previous release, one node at a time, under a guest that must see no failure. The soak adds
-/// the older releases.
+/// Upgrades a pair of the previous release, one node at a time, under a guest that must see no failure.
 @NeedsPeers
 class UpgradeIT {
     private static final long SEED = Seeds.get();
@@ -48,52 +47,9 @@ class UpgradeIT {
     @SuppressWarnings("NullAway.Init")
     private Writers guest;
 
-    /// The released primary answers EIO while it stops. So it is killed, or else its guest is paused.
-    @ParameterizedTest
-    @SoakOnly
-    @CsvSource({"true, false", "true, true", "false, false", "false, true"})
-    void a_pair_of_the_first_release_loses_no_write(boolean secondaryFirst, boolean paused) throws Exception {
-        System.out.printf("-Dlockstep.seed=%d%n", SEED);
-        Path released = Releases.launcher("e9fe883");
-        String[] buffers = {"--buffers", directory.resolve("buffers").toString(), "--durable"};
-        try (Pair pair = new Pair(directory, SIZE);
-                Lockstep secondary = Lockstep.start(released, withoutMode(pair.secondaryCommand(buffers)));
-                Lockstep primary = Lockstep.start(released, pair.primaryCommand("--sync", "full"))) {
-            guest = attach(primary);
-            awaitPair(pair);
-            for (Lockstep old : secondaryFirst ? List.of(secondary, primary) : List.of(primary, secondary)) {
-                if (old.equals(secondary)) {
-                    assertEquals(0, old.terminate(), old::toString);
-                    awaitWrites();
-                    pair.startSecondary(buffers);
-                    pair.resync("--wait").expectSuccess();
-                } else if (paused) {
-                    pause();
-                    assertEquals(0, old.terminate(), old::toString);
-                    guest = attach(pair.startPrimary());
-                } else {
-                    old.kill9();
-                    pair.startPrimary("--sync", "full");
-                }
-                awaitPair(pair);
-            }
-            pause();
-            pair.checkpoint();
-            verify(pair.primaryDisk);
-            verify(pair.secondaryDisk);
-        }
-    }
-
-    /// The first release has no `--mode`.
-    private static String[] withoutMode(String[] command) {
-        return String.join(" ", command).replace(" --mode colo", "").split(" ", -1);
-    }
-
-    @ParameterizedTest
-    @ValueSource(strings = Releases.PREVIOUS)
-    @SoakSource({"1e432fad", "6276c36c", "ab7866c3", "8b517ea5", "754cf931", "e1af6ed4", "03526086"})
-    void a_colo_node_pair_with_durable_buffers_is_upgraded_under_a_guest(String release) throws Exception {
-        Path released = Releases.launcher(release);
+    @Test
+    void a_colo_node_pair_with_durable_buffers_is_upgraded_under_a_guest() throws Exception {
+        Path released = Releases.launcher(Releases.PREVIOUS);
         createDisks();
         try (Lockstep oldPrimary = Lockstep.start(released, node("a", "b"));
                 Lockstep oldSecondary = Lockstep.start(released, node("b", "a"))) {
@@ -245,6 +201,7 @@ class UpgradeIT {
     }
 
     private void createDisks() throws IOException {
+        System.out.printf("-Dlockstep.seed=%d%n", SEED);
         for (String host : List.of("a", "b")) {
             Files.write(directory.resolve(host + ".raw"), new byte[SIZE]);
         }
@@ -272,11 +229,9 @@ class UpgradeIT {
         return "unix:" + directory.resolve(name);
     }
 
-    /// A node of 0.2.0-beta1 closes its monitor while it changes its role.
     private void awaitNodes() {
         for (String monitor : List.of(socket("a.mon"), socket("b.mon"))) {
             await().atMost(TIMEOUT)
-                    .ignoreExceptions()
                     .until(() -> Pair.status(monitor).get("state").asString().equals("running"));
         }
     }
@@ -296,12 +251,6 @@ class UpgradeIT {
         guest.stop();
         guest.close();
         assertEquals(List.of(), guest.failures());
-    }
-
-    private void awaitPair(Pair pair) {
-        Pair.awaitState(pair.primaryMonitor(), "running");
-        awaitWrites();
-        pair.checkpoint();
     }
 
     private void awaitWrites() {

@@ -21,12 +21,7 @@ public record BlockDigest(long bits) {
     static BlockDigest of(ByteBuffer data) {
         ByteBuffer sha256 = ByteBuffer.allocate(BlockChecksums.CHECKSUM_BYTES);
         BlockChecksums.compute(data, sha256);
-        return ofSha256(sha256.getLong(0));
-    }
-
-    /// Returns the unchecked digest for the first 8 bytes of an entry of [BlockChecksums].
-    static BlockDigest ofSha256(long prefix) {
-        return prefix == 0 ? UNREADABLE : new BlockDigest((prefix & ~CHECKED) | READABLE);
+        return new BlockDigest((sha256.getLong(0) & ~CHECKED) | READABLE);
     }
 
     BlockDigest asChecked() {

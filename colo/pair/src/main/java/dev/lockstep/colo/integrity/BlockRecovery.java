@@ -20,7 +20,6 @@ import dev.lockstep.colo.tracking.OutOfSyncTracker;
 import java.nio.ByteBuffer;
 import java.util.BitSet;
 import java.util.List;
-import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
@@ -72,8 +71,8 @@ public final class BlockRecovery {
                         .filter(it -> it.isUnsettled(offset, length))
                         .isEmpty();
         if (!kept.isEmpty() && !isCurrent) {
-            try (BlockDevice scrub = open(peer, ScrubDevice.EXPORT_SUFFIX)) {
-                kept.and(scrub == null ? new BitSet() : ScrubDevice.undecided(scrub, offset, length));
+            try (BlockDevice scrub = peer.exports.open(ScrubDevice.EXPORT_SUFFIX)) {
+                kept.and(ScrubDevice.undecided(scrub, offset, length));
             }
         }
         omit(offset, kept, differing);
@@ -128,7 +127,7 @@ public final class BlockRecovery {
         } catch (BlockException e) {
             throw new BlockException(
                     e.kind(),
-                    "cannot mark the block at offset %d as lost on %s: %s; upgrade that member, or overwrite the block"
+                    "cannot mark the block at offset %d as lost on %s: %s; overwrite the block"
                             .formatted(offset + bytes.nextSetBit(0), peer.member, e.getMessage()),
                     e);
         }
@@ -332,8 +331,8 @@ public final class BlockRecovery {
 
     private void sendForEach(AttachedPeer member, long offset, BitSet blocks, ScrubRequest request)
             throws BlockException {
-        try (BlockDevice scrub = blocks.isEmpty() ? null : open(member, ScrubDevice.EXPORT_SUFFIX)) {
-            if (scrub != null) {
+        if (!blocks.isEmpty()) {
+            try (BlockDevice scrub = member.exports.open(ScrubDevice.EXPORT_SUFFIX)) {
                 sendForEach(scrub, offset, blocks, request);
             }
         }
@@ -346,18 +345,6 @@ public final class BlockRecovery {
             request.send(scrub, at, Math.min(BLOCK_BYTES, local.gate.size() - at));
         }
         scrub.flush();
-    }
-
-    /// Returns null if the member has no such export. Release 0.2.0-beta4 has none.
-    private static @Nullable BlockDevice open(AttachedPeer member, String suffix) throws BlockException {
-        try {
-            return member.exports.open(suffix);
-        } catch (BlockException e) {
-            if (e.kind() == BlockException.Kind.INVALID || e.kind() == BlockException.Kind.UNSUPPORTED) {
-                return null;
-            }
-            throw e;
-        }
     }
 
     /// Rewrites a range on a peer that is in sync, except for the primary's own bad blocks. Searching for those here

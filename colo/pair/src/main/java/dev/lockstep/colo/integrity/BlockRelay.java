@@ -36,8 +36,8 @@ public final class BlockRelay implements BlockLink {
     private final Map<Long, BlockingQueue<String>> results = new ConcurrentHashMap<>();
     private final AtomicLong calls = new AtomicLong();
 
-    /// Until this clock reading commands fail at once, because the primary has collected none. Earlier releases never
-    /// do, and a write that waited for each of its blocks would time out.
+    /// Until this clock reading commands fail at once, because the primary has collected none. Otherwise a write
+    /// that waited for each of its blocks would time out.
     private volatile long pausedUntilNanos = System.nanoTime();
 
     private volatile boolean isIgnored;

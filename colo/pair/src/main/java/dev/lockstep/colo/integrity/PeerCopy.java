@@ -109,7 +109,7 @@ final class PeerCopy {
                 }
             }
         } catch (BlockException _) {
-            // The peer reports its own failure, or runs a release without checksums.
+            // The peer reports its own failure.
         }
     }
 }

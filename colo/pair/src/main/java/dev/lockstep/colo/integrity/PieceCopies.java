@@ -1,7 +1,6 @@
 package dev.lockstep.colo.integrity;
 
 import static dev.lockstep.colo.integrity.BlockChecksums.BLOCK_BYTES;
-import static dev.lockstep.colo.integrity.BlockChecksums.CHECKSUM_BYTES;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
@@ -23,8 +22,7 @@ import org.jspecify.annotations.Nullable;
 
 /// The digests of one piece of the disk on the primary, which is copy 0, and on its peers. Not thread-safe.
 ///
-/// They come from each node's [ScrubDevice]. A peer of an earlier release sends its [BlockChecksums] instead, or else
-/// its data.
+/// They come from each node's [ScrubDevice]. A peer whose device could not be opened sends its data instead.
 public final class PieceCopies {
     /// The largest piece. A guest's write to it waits while it is compared.
     public static final int BYTES_MAX = 1 << 20;
@@ -141,22 +139,10 @@ public final class PieceCopies {
     }
 
     private void readWithoutScrubDevice(AttachedPeer peer, ByteBuffer target) throws BlockException {
-        Gate checksums = peer.checksums();
-        int done = 0;
-        if (checksums != null && length >= BLOCK_BYTES) {
-            ByteBuffer sha256 = ByteBuffer.allocate(length / BLOCK_BYTES * CHECKSUM_BYTES);
-            checksums.read(offset / BLOCK_BYTES * CHECKSUM_BYTES, sha256);
-            for (; done < length / BLOCK_BYTES; done++) {
-                target.putLong(BlockDigest.ofSha256(sha256.getLong(done * CHECKSUM_BYTES))
-                        .bits());
-            }
-        }
-        if (done < blocks()) {
-            ByteBuffer data = ByteBuffer.allocate(length(done, blocks()));
-            peer.gate.read(offset(done), data.duplicate());
-            for (int block = done; block < blocks(); block++) {
-                target.putLong(digest(data, done, block).bits());
-            }
+        ByteBuffer data = ByteBuffer.allocate(length);
+        peer.gate.read(offset, data.duplicate());
+        for (int block = 0; block < blocks(); block++) {
+            target.putLong(digest(data, 0, block).bits());
         }
     }
 

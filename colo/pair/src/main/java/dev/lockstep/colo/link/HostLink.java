@@ -131,12 +131,10 @@ public final class HostLink {
     /// When the exchange in progress began; empty between exchanges, and until a host has answered.
     private volatile OptionalLong askedNanos = OptionalLong.empty();
 
-    private volatile boolean checksVolumeIds;
-
     /// Carries the volumes' own commands, which may be slow and must not delay the polls.
     private final SharedConnection commands;
 
-    /// Whether the last exchange has succeeded, and the host accepts `commands`.
+    /// Whether the last exchange with a host has succeeded, so that the volumes use `commands`.
     private volatile boolean sharesCommands;
 
     private volatile boolean answered;
@@ -246,11 +244,6 @@ public final class HostLink {
             this.listener = listener;
         }
 
-        /// Whether the outcomes may be those of another volume with the same name, because the host ignores IDs.
-        public boolean isAmbiguous() {
-            return !volume.id().isEmpty() && !checksVolumeIds;
-        }
-
         /// Runs the command at once, and reports its outcome even if that is unchanged.
         public void runSoon() {
             requested.set(true);
@@ -323,8 +316,7 @@ public final class HostLink {
                 });
                 return;
             }
-            checksVolumeIds = connection.checksVolumeIds();
-            ObjectNode changes = changes(current, connection).put("partial", partial);
+            ObjectNode changes = changes(current).put("partial", partial);
             for (JsonNode outcome : connection.execute(VolumePolls.COMMAND, changes, TIMEOUT)) {
                 Poll poll = announced.get(outcome.path("id").asLong());
                 if (poll != null) {
@@ -336,7 +328,7 @@ public final class HostLink {
                 }
             }
             answered = true;
-            sharesCommands = connection.offersStreams();
+            sharesCommands = true;
             failing = false;
             fault = null;
             notifyEach(current, poll -> report(poll, begin, partial));
@@ -376,7 +368,7 @@ public final class HostLink {
 
     /// Returns the polls that have been added, changed or closed since the last exchange.
     @SuppressWarnings("ReferenceEquality")
-    private ObjectNode changes(List<Poll> current, QmpClient connection) {
+    private ObjectNode changes(List<Poll> current) {
         ObjectNode changes = Json.object();
         for (Iterator<Poll> each = announced.values().iterator(); each.hasNext(); ) {
             Poll poll = each.next();
@@ -405,7 +397,7 @@ public final class HostLink {
                 changes.withArrayProperty("add")
                         .addObject()
                         .put("id", poll.id)
-                        .put("volume", connection.select(poll.volume))
+                        .put("volume", poll.volume.toString())
                         .put("execute", poll.command)
                         .put("lazy", lazy)
                         .set("arguments", arguments);

@@ -8,13 +8,11 @@ import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteExport;
 import dev.lockstep.nbd.client.RemoteOptions;
 import dev.lockstep.nbd.client.RemoteServer;
-import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpClient;
 import dev.lockstep.qmp.QmpException;
 import dev.lockstep.qmp.VolumeSelector;
 import java.io.IOException;
 import java.time.Duration;
-import tools.jackson.databind.JsonNode;
 
 /// The addresses of the other node.
 ///
@@ -69,28 +67,7 @@ public record Peer(NbdUri target, Address monitor, PairTls tls, String volumeId)
 
     /// Connects to the monitor of the peer's node.
     public QmpClient connect(Duration timeout, QmpClient.Listener listener) throws IOException, InterruptedException {
-        QmpClient client = QmpClient.connect(
+        return QmpClient.connect(
                 monitor, timeout, tls.client(monitor), selector().toString(), listener);
-        try {
-            if (!volumeId.isEmpty() && client.isHost() && !client.checksVolumeIds()) {
-                requireVolume(timeout);
-            }
-            return client;
-        } catch (IOException | InterruptedException | RuntimeException e) {
-            client.close();
-            throw e;
-        }
-    }
-
-    /// Checks which volume a host of 0.2.0-beta3 runs under the name. A connection that was opened before the
-    /// check is to that volume, or has ended with an earlier one.
-    private void requireVolume(Duration timeout) throws IOException, InterruptedException {
-        try (QmpClient host = QmpClient.connect(monitor, timeout, tls.client(monitor), new QmpClient.Listener() {})) {
-            JsonNode report = host.execute("x-host-report", Json.object().put("volume", target.export()), timeout);
-            if (!report.path("volumes").has(volumeId)) {
-                throw new IOException(
-                        "the host at %s has no replica of the volume '%s'".formatted(monitor, selector()));
-            }
-        }
     }
 }

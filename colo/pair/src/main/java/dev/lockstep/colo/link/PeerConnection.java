@@ -6,7 +6,6 @@ import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.Message;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.protocol.LinkProtocol;
-import dev.lockstep.qmp.ErrorClass;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.time.Duration;
@@ -124,9 +123,9 @@ public final class PeerConnection implements MemberAddresses, AutoCloseable {
         }
     }
 
-    /// Runs a command on a member, and returns an empty object if the member's release lacks it.
+    /// Runs a command on a member.
     public JsonNode execute(String member, LinkProtocol.Call call) throws IOException, InterruptedException {
-        return link(member).executeOptional(call);
+        return link(member).execute(call);
     }
 
     /// Lets the peer connect to this node before a switchover, so that the clients do not wait for that.
@@ -136,12 +135,9 @@ public final class PeerConnection implements MemberAddresses, AutoCloseable {
         try {
             link(member).announceSwitchover();
         } catch (IOException e) {
-            // Earlier releases lack the command.
-            if (!(e instanceof QmpException refusal && refusal.errorClass() == ErrorClass.COMMAND_NOT_FOUND)) {
-                throw new QmpException(
-                        "cannot switch over: the secondary did not connect to this node (%s); allow connections in both directions"
-                                .formatted(e.getMessage()));
-            }
+            throw new QmpException(
+                    "cannot switch over: the secondary did not connect to this node (%s); allow connections in both directions"
+                            .formatted(e.getMessage()));
         }
     }
 

@@ -15,7 +15,6 @@ import java.util.HashSet;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.Semaphore;
-import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.concurrent.locks.LockSupport;
 import org.jspecify.annotations.Nullable;
@@ -36,8 +35,6 @@ final class PeerLink implements AutoCloseable {
 
     /// A primary that is starting repeats its query at once while the peer checks its disks.
     private static final Duration CHECK_PAUSE = Duration.ofMillis(500);
-
-    private static final long GROW_POLL_NANOS = TimeUnit.MILLISECONDS.toNanos(20);
 
     private final Peer peer;
     private final Duration ioTimeout;
@@ -75,24 +72,21 @@ final class PeerLink implements AutoCloseable {
     /// @throws QmpException if the peer rejects it, or is not the node that was meant
     /// @throws IOException if the peer was not reached, or its reply was lost
     Message.Reply ask(Message.Request request) throws IOException, InterruptedException {
-        switch (request) {
-            case Message.Query query -> {
-                return query(query);
+        return switch (request) {
+            case Message.Query query -> query(query);
+            case Message.Grow(String disk, long bytes) -> {
+                grow(disk, bytes);
+                yield new Message.Acknowledged();
             }
-            case Message.TakeOver takeOver -> takeOver(takeOver);
-            case Message.Grow(String disk, long bytes) -> grow(disk, bytes);
             case Message.Join _ when heartbeat.get() == null -> throw new IOException(REPLACED);
             case Message.Join join -> {
                 shrink(join);
                 Message.Reply joined = LinkProtocol.decodeReply(join, execute(LinkProtocol.encode(join)));
                 replaceComparison(null);
-                return joined;
+                yield joined;
             }
-            default -> {
-                return LinkProtocol.decodeReply(request, execute(LinkProtocol.encode(request)));
-            }
-        }
-        return new Message.Acknowledged();
+            default -> LinkProtocol.decodeReply(request, execute(LinkProtocol.encode(request)));
+        };
     }
 
     /// Asks for the peer's record. A join changes what is stored, so sizes and addresses are checked before it.
@@ -246,7 +240,7 @@ final class PeerLink implements AutoCloseable {
     void prepareGrowth(String disk, long bytes) throws IOException, InterruptedException {
         LinkProtocol.Call step = new LinkProtocol.Call(LinkProtocol.PREPARE_GROWTH, LinkProtocol.size(disk, bytes));
         try {
-            while (!executeOptional(step).path("done").asBoolean(true)) {
+            while (!execute(step).path("done").asBoolean(true)) {
                 // Each step zeroes a piece.
             }
         } catch (QmpException e) {
@@ -254,35 +248,10 @@ final class PeerLink implements AutoCloseable {
         }
     }
 
-    private void takeOver(Message.TakeOver request) throws IOException, InterruptedException {
-        try {
-            JsonNode _ = execute(LinkProtocol.encode(request));
-        } catch (QmpException e) {
-            if (e.errorClass() != ErrorClass.COMMAND_NOT_FOUND) {
-                throw e;
-            }
-            // Earlier releases take over by a failover.
-            JsonNode _ =
-                    execute(new LinkProtocol.Call("colo-failover", Json.object().put("to", "latest")));
-        }
-    }
-
-    /// Grows a disk of the peer. Release 0.2.0-beta1 restarts its listeners for that, so the request is repeated.
     private void grow(String disk, long bytes) throws IOException, InterruptedException {
-        long deadline = System.nanoTime() + ioTimeout.toNanos();
-        for (boolean accepted = false; System.nanoTime() - deadline < 0; LockSupport.parkNanos(GROW_POLL_NANOS)) {
-            try {
-                if (diskSize(disk, bytes) >= bytes) {
-                    return;
-                }
-                accepted = true;
-            } catch (IOException e) {
-                if (!accepted || e instanceof QmpException) {
-                    throw e;
-                }
-            }
+        if (diskSize(disk, bytes) < bytes) {
+            throw new IOException("%s did not grow its disk".formatted(peer.monitor()));
         }
-        throw new IOException("%s did not grow its disk in time".formatted(peer.monitor()));
     }
 
     /// Returns the size of a disk of the peer, after asking it for at least `bytes`.
@@ -292,32 +261,15 @@ final class PeerLink implements AutoCloseable {
                 .asLong();
     }
 
-    /// Runs a command, and returns an empty object if the peer's release lacks it.
-    JsonNode executeOptional(LinkProtocol.Call call) throws IOException, InterruptedException {
-        try {
-            return execute(connect(), call);
-        } catch (QmpException e) {
-            if (e.errorClass() != ErrorClass.COMMAND_NOT_FOUND) {
-                throw e;
-            }
-            return Json.object();
-        }
-    }
-
-    private JsonNode execute(QmpClient connection, LinkProtocol.Call call) throws IOException, InterruptedException {
+    /// Runs a command on the peer's monitor.
+    JsonNode execute(LinkProtocol.Call call) throws IOException, InterruptedException {
+        QmpClient connection = connect();
         try {
             return connection.execute(call.name(), call.arguments(), ioTimeout);
         } catch (SocketTimeoutException e) {
             // The peer's host may have restarted without closing the connection.
             connection.close();
             throw e;
-        }
-    }
-
-    private JsonNode execute(LinkProtocol.Call call) throws IOException, InterruptedException {
-        QmpClient connection = connect();
-        try {
-            return execute(connection, call);
         } catch (QmpException e) {
             if (e.errorClass() == ErrorClass.COMMAND_NOT_FOUND && connection.isHost()) {
                 // The connection was made before the host had started its replica, and would never reach it.

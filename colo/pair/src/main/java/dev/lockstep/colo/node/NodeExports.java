@@ -376,7 +376,7 @@ final class NodeExports implements HostVolume.Replica {
         if (forwarder != null) {
             return node.role() == Role.SECONDARY && forwarder.isUnsupported()
                     ? Optional.of(
-                            "this node is the secondary, and its peer's release does not accept forwarded requests; connect to the primary")
+                            "this node is the secondary, and its peer does not accept forwarded requests; connect to the primary")
                     : Optional.empty();
         }
         return hasPath

@@ -166,7 +166,7 @@ public final class NodeOptions {
         } else if (listen == null) {
             mode = new ModeChoice(Mode.COLO, ModeChoice.Source.PEER);
         } else {
-            mode = new ModeChoice(given.defaultMode, ModeChoice.Source.INFERRED);
+            mode = new ModeChoice(Mode.SYNC, ModeChoice.Source.INFERRED);
         }
         Settings.Buffers kind = given.buffers == null
                 ? Settings.Buffers.NONE
@@ -192,7 +192,6 @@ public final class NodeOptions {
         private final Map<Role, String> hooks = new EnumMap<>(Role.class);
         private Optional<Role> role = Optional.empty();
         private @Nullable Mode mode;
-        private Mode defaultMode = Mode.SYNC;
         private @Nullable Address export;
         private @Nullable Address monitor;
         private @Nullable Address listen;
@@ -270,12 +269,6 @@ public final class NodeOptions {
         /// Sets the address that receives replicated and forwarded requests. Required unless the role is primary.
         public Builder listen(Address listen) {
             this.listen = listen;
-            return this;
-        }
-
-        /// Sets the mode of a node that has no [#mode] and takes no checkpoints by itself.
-        public Builder defaultMode(Mode mode) {
-            defaultMode = mode;
             return this;
         }
 

@@ -17,8 +17,9 @@ import java.io.IOException;
 /// Checks a request to grow a disk, and passes it to the state machine.
 record NodeResize(NodeOptions options, NodeExecutor executor, PairNodes nodes) {
     /// Why a node with a fixed role does not grow an image.
-    static final String FIXED_SIZE = "only nodes started with `lockstep colo node` grow their images while they run;"
-            + " stop both nodes, and run `lockstep img resize` on each";
+    private static final String FIXED_SIZE =
+            "only nodes started with `lockstep colo node` grow their images while they run;"
+                    + " stop both nodes, and run `lockstep img resize` on each";
 
     /// Grows a disk as `Side.grow` describes.
     ///

@@ -84,13 +84,6 @@ final class PeerRequests implements LinkProtocol.Receiver {
                 executor.peer().connectAhead(member);
             }
         }
-        // A primary of an earlier release has not given this node its size.
-        if (!node.hasMembers()
-                && nodes.parts().size() == 1
-                && nodes.parts().getFirst().isDevice()
-                && executor.peer().diskSize("") < nodes.disk().size()) {
-            throw new QmpException("it would serve all of its larger device, so upgrade this node first");
-        }
     }
 
     @Override

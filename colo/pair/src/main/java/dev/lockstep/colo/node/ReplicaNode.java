@@ -172,17 +172,6 @@ public final class ReplicaNode implements Side, MemberNode {
         return monitor;
     }
 
-    /// Returns the address that a primary replicates to, with the port that was chosen.
-    ///
-    /// @throws IllegalStateException if the node was started with the role primary
-    public NbdUri targetExport() {
-        NbdUri uri = targetExport;
-        if (uri == null) {
-            throw new IllegalStateException("a node that is always the primary has no replication target");
-        }
-        return uri;
-    }
-
     /// Returns the node as the supervisor of a virtual machine uses it.
     ///
     /// @throws IllegalStateException if it was not configured with [NodeOptions.Builder#supervised]
@@ -323,11 +312,6 @@ public final class ReplicaNode implements Side, MemberNode {
         return new NodeSnapshots(options.name, actor, executor.journal(), executor.damage());
     }
 
-    /// Gives a running pair a membership record with its two nodes.
-    public void convert() throws IOException, InterruptedException {
-        change(new Order.Convert());
-    }
-
     @Override
     public void addMember(Member member) throws IOException, InterruptedException {
         try {
@@ -370,13 +354,6 @@ public final class ReplicaNode implements Side, MemberNode {
             awaitRunningPair();
         }
         actor.order(order);
-    }
-
-    /// @deprecated a range that is added to a disk always reads as zeroes
-    @Deprecated
-    public boolean growsWithZeroes(String disk) throws QmpException {
-        PairNodes.Part _ = nodes.part(disk);
-        return true;
     }
 
     @Override
@@ -426,6 +403,11 @@ public final class ReplicaNode implements Side, MemberNode {
         if (failure.isPresent()) {
             throw new IOException(failure.get());
         }
+    }
+
+    @Override
+    public void quit() {
+        monitor.daemon().quit();
     }
 
     /// Stops without notifying the peer, flushing or storing a clean stop, as if the process had been killed.

@@ -230,8 +230,8 @@ final class PeerSessions {
         }
     }
 
-    /// Opens a peer's checksums, unless it offers none, as earlier releases do not. Returns the task that closes them.
-    Runnable openChecksums(AttachedPeer peer) {
+    /// Opens a peer's checksums if it can. Returns the task that closes them.
+    private Runnable openChecksums(AttachedPeer peer) {
         try {
             RemoteDevice device = RemoteDevice.open(options(peer.member, peer.session + BlockChecksums.EXPORT_SUFFIX));
             Gate checksums = new Gate(device);
@@ -246,8 +246,7 @@ final class PeerSessions {
         }
     }
 
-    /// Opens a peer's [ScrubDevice], or the checksums of a member of an earlier release. Returns the task that closes
-    /// what it has opened.
+    /// Opens a peer's [ScrubDevice] if it can. Returns the task that closes it.
     Runnable openScrub(AttachedPeer peer) {
         try {
             RemoteDevice device = RemoteDevice.open(options(peer.member, peer.session + ScrubDevice.EXPORT_SUFFIX));
@@ -258,7 +257,7 @@ final class PeerSessions {
             };
         } catch (BlockException e) {
             LOG.debug("the copy of {} is compared through its page cache: {}", peer.member, reason(e));
-            return pair.outOfSync().isPair() ? () -> {} : openChecksums(peer);
+            return () -> {};
         }
     }
 

@@ -168,11 +168,11 @@ final class Verifier {
     /// Returns the first offset from `offset` on at which a member in sync lacks a checksum; at least the disk's size
     /// if there is none.
     ///
-    /// @throws BlockException also while a member runs a release without checksums
+    /// @throws BlockException also if a member's `ScrubDevice` cannot be opened
     long nextUnchecked(long offset) throws BlockException {
         return withPeers(peers -> {
             if (peers.stream().anyMatch(peer -> peer.scrub() == null)) {
-                throw new BlockException(BlockException.Kind.INVALID, "a member does not store checksums yet");
+                throw new BlockException(BlockException.Kind.INVALID, "the checksums of a member are unavailable");
             }
             return MissingChecksums.query(pair, peers, offset, memberCount()).first();
         });
@@ -253,7 +253,7 @@ final class Verifier {
         return step;
     }
 
-    /// Keeps the damage out of a pair's checkpoint, unless the peer's release has no export for that.
+    /// Keeps the damage out of a pair's checkpoint, unless the peer's exports for that cannot be opened.
     private VerifyStep run(Verification verification, List<AttachedPeer> peers) throws BlockException {
         if (membership.isPresent() || peers.stream().anyMatch(peer -> peer.scrub() == null)) {
             return verification.run();

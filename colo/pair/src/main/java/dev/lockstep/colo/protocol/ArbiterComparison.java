@@ -27,7 +27,7 @@ public final class ArbiterComparison {
     private static final String COMMAND = "colo-compare-arbiter";
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
 
-    /// Runs a command on a peer's monitor, and returns an empty object if the peer's release lacks it.
+    /// Runs a command on a peer's monitor.
     @FunctionalInterface
     public interface Transport {
         JsonNode execute(String member, LinkProtocol.Call call) throws IOException, InterruptedException;

@@ -118,13 +118,12 @@ final class MemberProtocol {
     }
 
     static ObjectNode encode(Message.Admission admission) {
-        ObjectNode json = Json.object()
+        return Json.object()
                 .put("membership", admission.membership().format())
                 .put("member", admission.member())
                 .put("sweep", admission.sweep())
-                .put("survivor", admission.survivor());
-        // Release 0.2.0-beta3 rejects the argument.
-        return admission.restarted() ? json.put("restarted", true) : json;
+                .put("survivor", admission.survivor())
+                .put("restarted", admission.restarted());
     }
 
     static ObjectNode encode(Message.View view) {

@@ -36,7 +36,7 @@ import org.jspecify.annotations.Nullable;
 /// The facts by which a node recognises its disks, as lines of its lock file.
 ///
 /// [ImageIdentity] supplies the facts that identify a file or a block device. Device
-/// numbers may change at a reboot, so the caller of a comparison removes them from the lock file's lines. When a node
+/// numbers may change at a reboot, so a comparison takes the lines that [#normalize] returns. When a node
 /// stops, it also records each file's modification time, which shows a change of content in place. A disk never
 /// shrinks, so one that is smaller than its recorded size is damaged.
 public final class DiskMarks {
@@ -45,6 +45,9 @@ public final class DiskMarks {
 
     /// A line with a disk's index, its virtual size and its modification time.
     private static final Pattern STOP = Pattern.compile(STOPPED + "(\\d+) (-?\\d{1,18}) (.*)");
+
+    /// The start of a line with a file's inode number.
+    private static final String INODE = "file ";
 
     /// The start of a line with a file's time of birth.
     private static final String MADE = "made ";
@@ -103,6 +106,11 @@ public final class DiskMarks {
         boolean isFile() {
             return !version.modified().isEmpty();
         }
+
+        /// Returns the proofs as [DiskMarks#normalize] returns those of a lock file.
+        List<String> comparableProofs() {
+            return proofs.stream().map(ImageIdentity::withoutDeviceNumber).toList();
+        }
     }
 
     /// The virtual size and the modification time of a file when its node stopped.
@@ -126,7 +134,7 @@ public final class DiskMarks {
             Path file = disk.file();
             List<String> lines = (file == null ? elsewhere(disk) : ImageIdentity.lines(file))
                     .stream().map(prefix::concat).toList();
-            // Earlier releases have recorded only the name of a disk with filters, so that remains its place.
+            // Lock files have the whole name of a disk with filters as its place.
             boolean hasFilters = disk.place().find("file") instanceof Options;
             Path regular = file != null && Files.isRegularFile(file) ? file : null;
             all.add(new Marks(
@@ -208,10 +216,12 @@ public final class DiskMarks {
         return IntStream.range(0, disks.size())
                 .filter(index ->
                         sizes.get(index) > recordedSize(lockFile, index).orElse(UNKNOWN_SIZE))
-                .mapToObj(index -> "size %d bytes %s"
-                                .formatted(sizes.get(index), name(index))
-                                .strip() + "\n")
+                .mapToObj(index -> sizeLine(index, sizes.get(index)) + "\n")
                 .collect(Collectors.joining());
+    }
+
+    private String sizeLine(int index, long bytes) {
+        return "size %d bytes %s".formatted(bytes, name(index)).strip();
     }
 
     static boolean isSetting(String line) {
@@ -310,16 +320,46 @@ public final class DiskMarks {
                 .findFirst();
     }
 
-    /// Returns the size that each disk has had. Earlier releases have recorded it only at a clean stop, and in the
-    /// write-intent bitmap.
-    List<OptionalLong> recordedSizes(List<String> lockFile, OptionalLong bitmapBytes) {
-        if (disks.size() > 1 || recordedSize(lockFile, 0).isPresent()) {
-            return IntStream.range(0, disks.size())
-                    .mapToObj(index -> recordedSize(lockFile, index))
-                    .toList();
+    /// Returns the lines of a lock file in the form that the comparisons take: without device numbers, and with the
+    /// facts that early releases have not recorded. The file itself is rewritten only when a record is stored.
+    ///
+    /// @param bitmapBytes the size of the only disk according to its write-intent bitmap
+    List<String> normalize(String lockFile, OptionalLong bitmapBytes) {
+        List<String> lines = new ArrayList<>(
+                lockFile.lines().map(ImageIdentity::withoutDeviceNumber).toList());
+        disks.stream().filter(Marks::isFile).forEach(disk -> addBirthTime(disk, lines));
+        if (disks.size() == 1 && recordedSize(lines, 0).isEmpty()) {
+            // Early releases have recorded the size only at a clean stop, and in the bitmap.
+            LongStream atStop = stop(lines, 0).stream().mapToLong(Stop::bytes);
+            LongStream.concat(atStop, bitmapBytes.stream()).max().ifPresent(bytes -> lines.add(sizeLine(0, bytes)));
         }
-        LongStream atStop = stop(lockFile, 0).stream().mapToLong(Stop::bytes);
-        return List.of(LongStream.concat(atStop, bitmapBytes.stream()).max());
+        return lines;
+    }
+
+    /// Converts the lines of release 0.1.0, which has described a file by its place and its inode number alone.
+    private static void addBirthTime(Marks file, List<String> lines) {
+        List<String> proofs = file.comparableProofs();
+        Optional<String> inode = lines.stream()
+                .filter(it -> it.startsWith(file.prefix() + INODE))
+                .findFirst();
+        if (inode.isEmpty() || lines.stream().anyMatch(it -> it.startsWith(file.prefix() + MADE))) {
+            return;
+        }
+        int position = lines.indexOf(inode.get());
+        if (proofs.contains(inode.get())) {
+            lines.remove(position);
+            lines.addAll(position, proofs);
+        } else if (!lines.contains(file.place())) {
+            // The file was copied together with its state file. It is in its place, and nothing proves which it is.
+            lines.set(position, file.place());
+        }
+    }
+
+    /// Returns the size that each disk has had.
+    List<OptionalLong> recordedSizes(List<String> lockFile) {
+        return IntStream.range(0, disks.size())
+                .mapToObj(index -> recordedSize(lockFile, index))
+                .toList();
     }
 
     /// Returns the damage if a disk that a lock file describes is smaller than it was.
@@ -442,25 +482,20 @@ public final class DiskMarks {
     }
 
     private static DiskIdentity compare(Marks disk, List<String> stored) {
-        List<String> proofs =
-                disk.proofs().stream().map(ImageIdentity::withoutDeviceNumber).toList();
-        // Release 0.1.0 has described a file by its inode number alone.
-        boolean isDated = stored.stream().anyMatch(line -> line.startsWith(disk.prefix() + MADE));
+        List<String> proofs = disk.comparableProofs();
         List<String> kinds = proofs.stream()
                 .map(proof ->
                         proof.substring(0, proof.indexOf(' ', disk.prefix().length()) + 1))
-                .filter(kind -> !kind.equals(disk.prefix() + MADE) || (isDated && disk.hasBirthTime()))
+                .filter(kind -> !kind.equals(disk.prefix() + MADE) || disk.hasBirthTime())
                 .toList();
-        boolean isInPlace = stored.contains(disk.place());
-        DiskIdentity byPlace = isInPlace ? DiskIdentity.UNKNOWN : DiskIdentity.CHANGED;
+        DiskIdentity byPlace = stored.contains(disk.place()) ? DiskIdentity.UNKNOWN : DiskIdentity.CHANGED;
         return switch (version(stored, kinds).compare(version(proofs, kinds))) {
             // A copied partition table repeats a UUID, and a new file may take the inode number of a deleted one.
             case SAME, TOUCHED ->
                 kinds.contains(disk.prefix() + ImageIdentity.PARTITION)
                         ? DiskIdentity.UNKNOWN
-                        : isDated && !stored.containsAll(proofs) ? byPlace : DiskIdentity.SAME;
-            // If the path has changed too, an undated file was copied together with its state file.
-            case COPIED, OTHER -> disk.isFile() && !isDated && !isInPlace ? DiskIdentity.UNKNOWN : DiskIdentity.CHANGED;
+                        : disk.isFile() && !stored.containsAll(proofs) ? byPlace : DiskIdentity.SAME;
+            case COPIED, OTHER -> DiskIdentity.CHANGED;
             case UNKNOWN -> byPlace;
         };
     }

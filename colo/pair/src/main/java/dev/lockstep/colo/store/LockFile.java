@@ -172,14 +172,12 @@ final class LockFile implements AutoCloseable {
 
     /// Compares the disks with the file, and prepares it for writes to the disks.
     ///
-    /// @param bitmapBytes the size of the only disk according to its write-intent bitmap, which counts if an
-    ///     earlier release has recorded none here
+    /// @param bitmapBytes see [DiskMarks#normalize]
     DiskIdentity compare(OptionalLong bitmapBytes, boolean isMember, Relocation.Content content) throws IOException {
-        List<String> lines =
-                text.lines().map(ImageIdentity::withoutDeviceNumber).toList();
+        List<String> lines = marks.normalize(text, bitmapBytes);
         marks.checkSettings(lines);
         foreign = marks.foreignDisks(lines);
-        List<OptionalLong> recorded = marks.recordedSizes(lines, bitmapBytes);
+        List<OptionalLong> recorded = marks.recordedSizes(lines);
         Optional<String> truncation = marks.findTruncation(lines, recorded, sizes.get());
         if (truncation.isPresent()) {
             markDamaged(truncation.get());

@@ -69,7 +69,7 @@ final class Candidate implements HostLink.Listener {
         return peer.monitor() + " " + condition;
     }
 
-    /// Whether the node runs a release that does not accept forwarded requests.
+    /// Whether the node does not accept forwarded requests, because of its fixed role or its mode.
     boolean isUnsupported() {
         return unsupported;
     }
@@ -129,9 +129,8 @@ final class Candidate implements HostLink.Listener {
         }
         Optional<VolumeProtocol.Offer> offer = VolumeProtocol.decodeOffer(reply);
         condition = offer.isEmpty() ? "is not serving" : "has an outdated disk";
-        HostLink.Poll poll = onHostLink;
-        if (poll == null ? !peer.volumeId().isEmpty() : poll.isAmbiguous()) {
-            // Only an offer shows which volume has replied.
+        if (onHostLink == null && !peer.volumeId().isEmpty()) {
+            // A single node has no volume ID, so only an offer shows which volume has replied.
             if (offer.isEmpty()) {
                 return offer;
             }

@@ -156,7 +156,7 @@ public final class Forwarder implements AutoCloseable {
         pollSoon();
     }
 
-    /// Whether a candidate runs a release that does not accept forwarded requests.
+    /// Whether there are candidates, and none accepts forwarded requests.
     public boolean isUnsupported() {
         return !candidates.isEmpty() && candidates.stream().allMatch(candidate -> candidate.isUnsupported());
     }

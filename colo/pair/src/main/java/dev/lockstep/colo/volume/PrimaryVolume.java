@@ -199,7 +199,6 @@ public final class PrimaryVolume implements Route, AutoCloseable {
                 identity,
                 node.owner(),
                 disks.stream().map(VolumeDisk::describe).toList(),
-                true,
                 revertedAt());
     }
 

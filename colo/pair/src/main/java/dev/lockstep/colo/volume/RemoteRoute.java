@@ -112,10 +112,8 @@ final class RemoteRoute implements Route, AutoCloseable {
             ObjectNode arguments = Json.object()
                     .put("token", offer.token().toString())
                     .put("group", group.toString())
-                    .put("term", heldTerm);
-            if (offer.checksHosts()) {
-                arguments.put("host", host);
-            }
+                    .put("term", heldTerm)
+                    .put("host", host);
             JsonNode reply = execute(VolumeProtocol.ACQUIRE, arguments);
             if (reply.path("fenced").asBoolean()) {
                 throw PrimaryVolume.fenced(peer().target().export());

@@ -41,7 +41,6 @@ public final class VolumeProtocol {
     ///
     /// @param token names the exports for reads; it changes with the generation, and when the disks are resized
     /// @param writeToken names the exports of the open write channel, if another host has it
-    /// @param checksHosts whether `colo-acquire-volume` takes `host`; an earlier release rejects that argument
     /// @param revertedAt changes with each revert to a snapshot
     record Offer(
             Nonce token,
@@ -49,7 +48,6 @@ public final class VolumeProtocol {
             Identity identity,
             Optional<Ownership> owner,
             List<VolumeDisk.Description> disks,
-            boolean checksHosts,
             long revertedAt) {}
 
     /// The members that a node knows.
@@ -150,7 +148,8 @@ public final class VolumeProtocol {
         });
         if (offer != null) {
             json.put("token", offer.token().toString()).set("identity", LinkJson.encode(offer.identity()));
-            json.put("checks-hosts", offer.checksHosts()).put("reverted-at", offer.revertedAt());
+            // The previous release sends its `host` only if it reads this member.
+            json.put("checks-hosts", true).put("reverted-at", offer.revertedAt());
             offer.writeToken().ifPresent(token -> json.put("write-token", token.toString()));
             offer.owner().ifPresent(owner -> json.set("owner", LinkJson.encode(owner)));
             ArrayNode disks = json.putArray("disks");
@@ -235,7 +234,6 @@ public final class VolumeProtocol {
                 LinkJson.identity(LinkJson.member(json, "identity")),
                 LinkJson.ownership(json.get("owner")),
                 disks,
-                json.path("checks-hosts").asBoolean(),
                 json.path("reverted-at").asLong()));
     }
 }

@@ -225,7 +225,7 @@ class FailoverDefaultsTest {
     }
 
     private Status.Health health(String host) {
-        return Objects.requireNonNull(node(host).status().health());
+        return node(host).status().health();
     }
 
     private Address socket(String host, String name) {

@@ -33,6 +33,7 @@ import dev.lockstep.colo.store.StateFile;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.Exports;
+import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.nbd.client.RemoteOptions;
 import dev.lockstep.nbd.server.NbdServer;
@@ -262,7 +263,7 @@ class PairChecksumsTest {
         assertThrows(BlockException.class, () -> read(PRIMARY, 0));
         assertEquals(2, read(PRIMARY, BLOCK_BYTES));
         startSecondary();
-        node(PRIMARY).resync(node(SECONDARY).targetExport(), socket(SECONDARY + ".monitor"), false);
+        node(PRIMARY).resync(NbdUri.parse(node(SECONDARY).status().listen()), socket(SECONDARY + ".monitor"), false);
         eventually(() -> assertStored(0, 1, 1));
     }
 
@@ -403,7 +404,7 @@ class PairChecksumsTest {
         alone.peer(socket("absent"), socket("absent.monitor"));
         nodes.put(PRIMARY, ReplicaNode.start(alone.build()));
         assertEquals(2, read(PRIMARY, 0));
-        node(PRIMARY).resync(node(SECONDARY).targetExport(), socket(SECONDARY + ".monitor"), false);
+        node(PRIMARY).resync(NbdUri.parse(node(SECONDARY).status().listen()), socket(SECONDARY + ".monitor"), false);
 
         eventually(() -> assertTrue(integrity(PRIMARY).uncheckedBytes() <= BLOCK_BYTES));
         assertEquals(2, read(PRIMARY, 0));

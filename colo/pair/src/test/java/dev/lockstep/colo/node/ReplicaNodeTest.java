@@ -548,7 +548,7 @@ class ReplicaNodeTest {
     }
 
     private Status.Health health(String host) {
-        return Objects.requireNonNull(node(host).status().health());
+        return node(host).status().health();
     }
 
     private String hookResult(String host) {

@@ -203,7 +203,7 @@ class MemberRepairTest {
     }
 
     @Test
-    void a_member_of_an_earlier_release_is_compared_by_its_sha_256() throws BlockException {
+    void a_member_without_a_scrub_device_is_compared_by_its_data() throws BlockException {
         byte[] right = fill();
         volume.device.peers().getFirst().setScrub(null);
         volume.b.scribble(BLOCK, 1);

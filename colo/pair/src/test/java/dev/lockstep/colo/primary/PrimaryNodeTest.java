@@ -14,16 +14,17 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.PairTls;
-import dev.lockstep.colo.PrimaryOptions;
 import dev.lockstep.colo.Side;
 import dev.lockstep.colo.link.Peer;
-import dev.lockstep.colo.machine.Checkpoints;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.OnFullBuffers;
 import dev.lockstep.colo.machine.OnPeerLoss;
+import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.machine.SyncMode;
 import dev.lockstep.colo.machine.Timing;
+import dev.lockstep.colo.node.NodeOptions;
+import dev.lockstep.colo.node.ReplicaNode;
 import dev.lockstep.colo.store.StateFile;
 import dev.lockstep.colo.store.StateFiles;
 import dev.lockstep.nbd.Address;
@@ -55,7 +56,6 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
 /// Tests a primary over loopback, through the interfaces that its operator and its guest use.
-@SuppressWarnings("deprecation") // tests the released entry points
 class PrimaryNodeTest {
     private static final int SIZE = 8 << 20;
     private static final Duration TIMEOUT = Duration.ofMinutes(1);
@@ -95,39 +95,37 @@ class PrimaryNodeTest {
         return secondary;
     }
 
-    private PrimaryNode primary(BareSecondary secondary, SyncMode sync) throws Exception {
+    private ReplicaNode primary(BareSecondary secondary, SyncMode sync) throws Exception {
         return primary(secondary, sync, OnPeerLoss.CONTINUE, Optional.empty());
     }
 
-    private PrimaryNode primary(BareSecondary secondary, SyncMode sync, OnPeerLoss loss, Optional<Duration> every)
+    private ReplicaNode primary(BareSecondary secondary, SyncMode sync, OnPeerLoss loss, Optional<Duration> every)
             throws Exception {
-        PrimaryNode node = PrimaryNode.start(options(disk, secondary.address(), sync, loss, every, false));
+        ReplicaNode node = ReplicaNode.start(options(disk, secondary.address(), sync, loss, every, false));
         opened.push(node);
         return node;
     }
 
-    private PrimaryOptions options(
+    private NodeOptions options(
             Path disk, Peer secondary, SyncMode sync, OnPeerLoss loss, Optional<Duration> every, boolean force) {
-        return new PrimaryOptions(
-                "vm1",
-                Disks.lone(disk, "raw"),
-                secondary.target(),
-                secondary.monitor(),
-                new Address.Unix(Path.of(disk + ".sock")),
-                new Address.Unix(Path.of(disk + ".mon")),
-                Path.of(disk + ".lockstep"),
-                sync,
-                loss,
-                autoResync,
-                Duration.ofSeconds(5),
-                new Checkpoints(every, OnFullBuffers.END),
-                null,
-                force,
-                false,
-                secondary.tls());
+        NodeOptions.Builder options = NodeOptions.builder("vm1", Disks.lone(disk, "raw"))
+                .role(Role.PRIMARY)
+                .peer(secondary.target(), secondary.monitor())
+                .export(new Address.Unix(Path.of(disk + ".sock")))
+                .monitor(new Address.Unix(Path.of(disk + ".mon")))
+                .state(Path.of(disk + ".lockstep"))
+                .sync(sync)
+                .onPeerLoss(loss)
+                .autoResync(autoResync)
+                .ioTimeout(Duration.ofSeconds(5))
+                .onFullBuffers(OnFullBuffers.END)
+                .force(force)
+                .tls(secondary.tls());
+        every.ifPresent(options::checkpointEvery);
+        return options.build();
     }
 
-    private RemoteDevice guest(PrimaryNode node) throws IOException {
+    private RemoteDevice guest(ReplicaNode node) throws IOException {
         RemoteDevice guest =
                 RemoteDevice.open(RemoteOptions.of(node.guestExports().getFirst()));
         opened.push(guest);
@@ -150,14 +148,14 @@ class PrimaryNodeTest {
         assertArrayEquals(Files.readAllBytes(disk), there.array());
     }
 
-    private static void awaitState(PrimaryNode node, State state) {
+    private static void awaitState(ReplicaNode node, State state) {
         await().atMost(TIMEOUT).until(() -> node.status().state() == state);
     }
 
     @Test
     void guest_writes_and_checkpoints_reach_both_nodes() throws Exception {
         BareSecondary secondary = secondary();
-        PrimaryNode node = primary(secondary, SyncMode.NONE);
+        ReplicaNode node = primary(secondary, SyncMode.NONE);
         RemoteDevice guest = guest(node);
         guest.write(4096, bytes(100_000, 7), WriteFlag.NONE);
         guest.zero(8192, 5000, WriteFlag.NONE);
@@ -177,7 +175,7 @@ class PrimaryNodeTest {
     void a_full_sync_copies_everything_while_the_guest_writes() throws Exception {
         fillDisk(5);
         new Gate(far).write(0, bytes(SIZE, 6), WriteFlag.NONE);
-        PrimaryNode node = PrimaryNode.start(options(
+        ReplicaNode node = ReplicaNode.start(options(
                 disk, secondary().address(), SyncMode.FULL, OnPeerLoss.CONTINUE, Optional.empty(), /* force= */ true));
         opened.push(node);
         RemoteDevice guest = guest(node);
@@ -199,14 +197,14 @@ class PrimaryNodeTest {
     @Test
     void a_rejected_join_changes_no_record_even_when_forced() throws Exception {
         BareSecondary secondary = secondary();
-        PrimaryNode node = primary(secondary, SyncMode.NONE);
+        ReplicaNode node = primary(secondary, SyncMode.NONE);
         Optional<DurableRecord> before = farRecord.get();
         Path other = makeDisk("Q.raw");
-        PrimaryOptions forced =
+        NodeOptions forced =
                 options(other, secondary.address(), SyncMode.FULL, OnPeerLoss.CONTINUE, Optional.empty(), true);
-        IOException refusal = assertThrows(IOException.class, () -> PrimaryNode.start(forced));
+        IOException refusal = assertThrows(IOException.class, () -> ReplicaNode.start(forced));
         assertTrue(String.valueOf(refusal.getMessage()).contains("still connected"), refusal::toString);
-        try (StateFile state = StateFiles.open(forced.state(), Disks.lone(other, null))) {
+        try (StateFile state = StateFiles.open(Path.of(other + ".lockstep"), Disks.lone(other, null))) {
             assertEquals(Optional.empty(), state.record());
         }
         assertEquals(before, farRecord.get());
@@ -217,14 +215,14 @@ class PrimaryNodeTest {
     void a_missing_key_is_not_reported_as_an_unreachable_secondary() throws Exception {
         Path keys = Files.writeString(directory.resolve("keys.psk"), "alice:00112233445566778899\n");
         Peer peer = secondary().address();
-        PrimaryOptions options = options(
+        NodeOptions options = options(
                 disk,
                 new Peer(peer.target(), peer.monitor(), PairTls.preSharedKeys(keys, "bob")),
                 SyncMode.FULL,
                 OnPeerLoss.CONTINUE,
                 Optional.empty(),
                 false);
-        IOException refusal = assertThrows(IOException.class, () -> PrimaryNode.start(options));
+        IOException refusal = assertThrows(IOException.class, () -> ReplicaNode.start(options));
         assertEquals("%s has no key for the user 'bob'".formatted(keys), refusal.getMessage());
     }
 
@@ -236,8 +234,8 @@ class PrimaryNodeTest {
         try (SlowAcceptProxy slow =
                 new SlowAcceptProxy(near.monitor(), Duration.ofNanos(2 * Timing.HEARTBEAT_TIMEOUT_NANOS))) {
             Peer far = new Peer(near.target(), slow.address(), near.tls());
-            PrimaryNode node =
-                    PrimaryNode.start(options(disk, far, SyncMode.FULL, OnPeerLoss.CONTINUE, Optional.empty(), false));
+            ReplicaNode node =
+                    ReplicaNode.start(options(disk, far, SyncMode.FULL, OnPeerLoss.CONTINUE, Optional.empty(), false));
             opened.push(node);
             awaitState(node, State.RUNNING);
             node.close();
@@ -247,7 +245,7 @@ class PrimaryNodeTest {
     @Test
     void the_loss_of_the_secondary_is_hidden_from_the_guest_and_a_resync_restores_the_pair() throws Exception {
         BareSecondary secondary = secondary();
-        PrimaryNode node = primary(secondary, SyncMode.NONE);
+        ReplicaNode node = primary(secondary, SyncMode.NONE);
         RemoteDevice guest = guest(node);
         guest.write(0, bytes(4096, 1), WriteFlag.NONE);
         secondary.kill();
@@ -273,7 +271,7 @@ class PrimaryNodeTest {
     void a_returning_secondary_gets_a_partial_resync_automatically() throws Exception {
         autoResync = true;
         BareSecondary secondary = secondary();
-        PrimaryNode node = primary(secondary, SyncMode.FULL);
+        ReplicaNode node = primary(secondary, SyncMode.FULL);
         awaitState(node, State.RUNNING);
         RemoteDevice guest = guest(node);
         secondary.kill();
@@ -292,7 +290,7 @@ class PrimaryNodeTest {
     @Test
     void differences_are_found_and_repaired_while_the_guest_runs() throws Exception {
         BareSecondary secondary = secondary();
-        PrimaryNode node = primary(secondary, SyncMode.FULL);
+        ReplicaNode node = primary(secondary, SyncMode.FULL);
         awaitState(node, State.RUNNING);
         RemoteDevice guest = guest(node);
         guest.write(100_000, bytes(4096, 2), WriteFlag.NONE);
@@ -300,7 +298,7 @@ class PrimaryNodeTest {
         List<Side.Range> found = List.of(new Side.Range(4 << 20, 1 << 20));
         assertEquals(found, node.verify(0, false).differing());
         assertEquals(found, node.verify(0, true).differing());
-        assertEquals(new Side.Verified(SIZE, SIZE, List.of()), node.verify(0, false));
+        assertEquals(new Side.Verified(SIZE, SIZE, List.of(), List.of()), node.verify(0, false));
         assertSame();
         secondary.kill();
         awaitState(node, State.DEGRADED);
@@ -312,7 +310,7 @@ class PrimaryNodeTest {
     @Slow
     void two_concurrent_resync_requests_pair_the_nodes_once() throws Exception {
         BareSecondary secondary = secondary();
-        PrimaryNode node = primary(secondary, SyncMode.NONE);
+        ReplicaNode node = primary(secondary, SyncMode.NONE);
         for (int round = 0; round < 20; round++) {
             node.goAlone();
             awaitState(node, State.DEGRADED);
@@ -332,7 +330,7 @@ class PrimaryNodeTest {
         }
     }
 
-    private static void resync(PrimaryNode node, BareSecondary to, Consumer<String> refused) {
+    private static void resync(ReplicaNode node, BareSecondary to, Consumer<String> refused) {
         try {
             node.resync(to.address().target(), to.address().monitor(), false);
         } catch (IOException | InterruptedException e) {
@@ -343,7 +341,7 @@ class PrimaryNodeTest {
     @Test
     void a_returning_secondary_is_marked_stale_and_can_rejoin() throws Exception {
         BareSecondary secondary = secondary();
-        PrimaryNode node = primary(secondary, SyncMode.NONE);
+        ReplicaNode node = primary(secondary, SyncMode.NONE);
         RemoteDevice guest = guest(node);
         secondary.kill();
         guest.write(4096, bytes(4096, 2), WriteFlag.NONE);
@@ -360,7 +358,7 @@ class PrimaryNodeTest {
     @Test
     void a_lost_secondary_is_still_marked_stale_after_a_failed_resync() throws Exception {
         BareSecondary secondary = secondary();
-        PrimaryNode node = primary(secondary, SyncMode.NONE);
+        ReplicaNode node = primary(secondary, SyncMode.NONE);
         secondary.kill();
         awaitState(node, State.DEGRADED);
         Address nobody = new Address.Unix(directory.resolve("nobody"));
@@ -373,7 +371,7 @@ class PrimaryNodeTest {
     @Test
     void the_stop_policy_suspends_the_guest_until_the_operator_resumes_it() throws Exception {
         BareSecondary secondary = secondary();
-        PrimaryNode node = primary(secondary, SyncMode.NONE, OnPeerLoss.STOP, Optional.empty());
+        ReplicaNode node = primary(secondary, SyncMode.NONE, OnPeerLoss.STOP, Optional.empty());
         RemoteDevice guest = guest(node);
         secondary.kill();
         awaitState(node, State.DEGRADED);
@@ -397,14 +395,14 @@ class PrimaryNodeTest {
     @Test
     void a_clean_stop_of_both_lets_the_pair_resume_without_a_copy() throws Exception {
         BareSecondary secondary = secondary();
-        PrimaryNode node = primary(secondary, SyncMode.NONE);
+        ReplicaNode node = primary(secondary, SyncMode.NONE);
         guest(node).write(0, bytes(4096, 1), WriteFlag.NONE);
         assertSame();
         node.close();
         // A caller that waits for completion and only checks now sees no failure.
         node.awaitQuit();
         secondary.close();
-        PrimaryNode again = primary(secondary(), SyncMode.UNSPECIFIED);
+        ReplicaNode again = primary(secondary(), SyncMode.UNSPECIFIED);
         assertEquals(State.RUNNING, again.status().state());
         guest(again).write(8192, bytes(4096, 1), WriteFlag.NONE);
         assertSame();
@@ -413,7 +411,7 @@ class PrimaryNodeTest {
     @Slow
     @Test
     void checkpoints_are_taken_automatically_when_configured() throws Exception {
-        PrimaryNode node =
+        ReplicaNode node =
                 primary(secondary(), SyncMode.NONE, OnPeerLoss.CONTINUE, Optional.of(Duration.ofMillis(100)));
         long first = node.status().epoch();
         await().atMost(TIMEOUT).until(() -> node.status().epoch() > first + 2);

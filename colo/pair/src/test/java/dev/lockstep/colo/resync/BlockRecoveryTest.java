@@ -308,7 +308,7 @@ class BlockRecoveryTest {
     }
 
     @Test
-    void a_resync_to_a_release_without_checksums_names_the_lost_block_before_it_copies() throws BlockException {
+    void a_resync_to_a_peer_that_cannot_mark_it_names_the_lost_block_before_it_copies() throws BlockException {
         Member source = new Member().damage(9);
         source.device.write(0, block(2), WriteFlag.NONE);
         PairDevice primary = source.promote();
@@ -317,7 +317,7 @@ class BlockRecoveryTest {
         ResyncTask resync = new ResyncTask(primary, Peers.attach(primary, target), Optional.empty());
         String error =
                 String.valueOf(assertThrows(BlockException.class, resync::run).getMessage());
-        assertTrue(error.contains("offset " + LAST) && error.contains("upgrade that member"), error);
+        assertTrue(error.contains("offset " + LAST) && error.contains("overwrite the block"), error);
         assertEquals(0, read(target::read, 0));
     }
 }

@@ -26,6 +26,7 @@ import dev.lockstep.colo.machine.SyncMode;
 import dev.lockstep.colo.node.NodeOptions;
 import dev.lockstep.colo.node.ReplicaNode;
 import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.nbd.client.RemoteOptions;
 import java.io.IOException;
@@ -73,7 +74,7 @@ class FailureCasesTest {
                 .diskDecorator(_ -> new Gate(disk))
                 .bufferDecorator(stores -> (kind, length) -> faulty(kind, stores.create(kind, length)))
                 .build());
-        primary = new BarePrimary(node.targetExport(), monitor, 1);
+        primary = new BarePrimary(NbdUri.parse(node.status().listen()), monitor, 1);
         primary.join(SyncMode.NONE, false);
         primary.write(1, 0, 4 * CLUSTER);
         primary.checkpoint();

@@ -8,18 +8,15 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.colo.Disks;
-import dev.lockstep.colo.PairTls;
-import dev.lockstep.colo.PrimaryOptions;
-import dev.lockstep.colo.SecondaryOptions;
 import dev.lockstep.colo.SecondaryOptions.Buffers;
-import dev.lockstep.colo.SecondaryOptions.Partner;
-import dev.lockstep.colo.machine.Checkpoints;
 import dev.lockstep.colo.machine.FailoverTo;
+import dev.lockstep.colo.machine.Mode;
 import dev.lockstep.colo.machine.OnPeerLoss;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.State;
+import dev.lockstep.colo.node.NodeOptions;
+import dev.lockstep.colo.node.ReplicaNode;
 import dev.lockstep.nbd.Address;
-import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.nbd.client.RemoteOptions;
 import dev.lockstep.qmp.Json;
@@ -43,7 +40,6 @@ import org.junit.jupiter.api.io.TempDir;
 import tools.jackson.databind.JsonNode;
 
 /// Tests two nodes that run the same command and choose their roles automatically.
-@SuppressWarnings("deprecation") // tests the released entry points
 class PairNodeTest {
     private static final int SIZE = 4 << 20;
 
@@ -53,7 +49,7 @@ class PairNodeTest {
     @TempDir
     Path directory;
 
-    private final Map<String, PairNode> nodes = new HashMap<>();
+    private final Map<String, ReplicaNode> nodes = new HashMap<>();
 
     @BeforeEach
     void makeDisks() throws IOException {
@@ -67,7 +63,7 @@ class PairNodeTest {
     @AfterEach
     void closeAll() throws IOException {
         // The secondary would wait for the primary.
-        for (PairNode node : nodes.values().stream()
+        for (ReplicaNode node : nodes.values().stream()
                 .sorted(Comparator.comparing(it -> it.status().role()))
                 .toList()) {
             node.close();
@@ -82,25 +78,19 @@ class PairNodeTest {
         return new Address.Unix(directory.resolve(host + "." + name));
     }
 
-    private PairNode start(String host, String other) throws IOException {
-        PairNode node = PairNode.start(new SecondaryOptions(
-                "vm1",
-                Disks.lone(disk(host), "raw"),
-                new Buffers.Ram(),
-                socket(host, "target"),
-                socket(host, "guest"),
-                socket(host, "monitor"),
-                directory.resolve(host + ".state"),
-                1 << 20,
-                OnPeerLoss.CONTINUE,
-                PrimaryOptions.IO_TIMEOUT_DEFAULT,
-                Checkpoints.WHEN_ASKED,
-                new Partner(new NbdUri(socket(other, "target"), "vm1"), socket(other, "monitor")),
-                null,
-                directory.resolve(host + ".kept"),
-                false,
-                false,
-                PairTls.NONE));
+    private ReplicaNode start(String host, String other) throws Exception {
+        ReplicaNode node = ReplicaNode.start(NodeOptions.builder("vm1", Disks.lone(disk(host), "raw"))
+                .mode(Mode.COLO)
+                .buffers(new Buffers.Ram())
+                .bufferLimit(1 << 20)
+                .listen(socket(host, "target"))
+                .export(socket(host, "guest"))
+                .monitor(socket(host, "monitor"))
+                .state(directory.resolve(host + ".state"))
+                .onPeerLoss(OnPeerLoss.CONTINUE)
+                .peer(socket(other, "target"), socket(other, "monitor"))
+                .keepDiverged(directory.resolve(host + ".kept"))
+                .build());
         nodes.put(host, node);
         return node;
     }
@@ -109,16 +99,16 @@ class PairNodeTest {
         Objects.requireNonNull(nodes.remove(host)).close();
     }
 
-    private static void awaitPair(PairNode primary, PairNode secondary) {
+    private static void awaitPair(ReplicaNode primary, ReplicaNode secondary) {
         await().atMost(TIMEOUT).until(() -> runsAs(primary, Role.PRIMARY));
         await().atMost(TIMEOUT).until(() -> runsAs(secondary, Role.SECONDARY));
     }
 
-    private static boolean runsAs(PairNode node, Role role) {
+    private static boolean runsAs(ReplicaNode node, Role role) {
         return node.status().state() == State.RUNNING && node.status().role() == role;
     }
 
-    private static void write(PairNode node, long offset, int value) throws IOException {
+    private static void write(ReplicaNode node, long offset, int value) throws IOException {
         try (RemoteDevice guest =
                 RemoteDevice.open(RemoteOptions.of(node.guestExports().getFirst()))) {
             byte[] bytes = new byte[4096];
@@ -141,8 +131,8 @@ class PairNodeTest {
     @Slow
     @Test
     void nodes_swap_roles_and_the_last_primary_resumes_its_role() throws Exception {
-        PairNode a = start("a", "b");
-        PairNode b = start("b", "a");
+        ReplicaNode a = start("a", "b");
+        ReplicaNode b = start("b", "a");
         assertEquals(State.WAITING, b.status().state());
         a.failover(FailoverTo.LATEST, true);
         awaitPair(a, b);
@@ -157,14 +147,14 @@ class PairNodeTest {
         // The secondary stops first and waits for the primary when it restarts, as in a rolling upgrade.
         stop("a");
         write(b, 200_000, 3);
-        PairNode later = start("a", "b");
+        ReplicaNode later = start("a", "b");
         awaitPair(b, later);
         assertEqualDisks();
 
         stop("b");
         stop("a");
-        PairNode secondary = start("a", "b");
-        PairNode primary = start("b", "a");
+        ReplicaNode secondary = start("a", "b");
+        ReplicaNode primary = start("b", "a");
         awaitPair(primary, secondary);
         write(primary, 300_000, 4);
         assertEqualDisks();
@@ -175,8 +165,8 @@ class PairNodeTest {
     @Slow
     @Test
     void a_new_primary_immediately_accepts_commands_that_need_a_pair() throws Exception {
-        PairNode a = start("a", "b");
-        PairNode b = start("b", "a");
+        ReplicaNode a = start("a", "b");
+        ReplicaNode b = start("b", "a");
         a.failover(FailoverTo.LATEST, true);
         assertEquals(List.of(), a.verify(0, false).differing());
 
@@ -194,15 +184,15 @@ class PairNodeTest {
     @Slow
     @Test
     void diverged_nodes_are_not_merged_after_split_brain() throws Exception {
-        PairNode a = start("a", "b");
-        PairNode b = start("b", "a");
+        ReplicaNode a = start("a", "b");
+        ReplicaNode b = start("b", "a");
         a.failover(FailoverTo.LATEST, true);
         awaitPair(a, b);
         stop("b");
         write(a, 0, 1);
         stop("a");
         byte[] givenUp = Files.readAllBytes(disk("a"));
-        PairNode wrong = start("b", "a");
+        ReplicaNode wrong = start("b", "a");
         wrong.failover(FailoverTo.LATEST, true);
         write(wrong, 0, 2);
         assertEquals(State.STALE, start("a", "b").status().state());
@@ -210,9 +200,9 @@ class PairNodeTest {
         // The secondary is restarted while the primary is down, and must keep waiting.
         stop("a");
         stop("b");
-        PairNode waiting = start("a", "b");
+        ReplicaNode waiting = start("a", "b");
         assertEquals(State.STALE, waiting.status().state());
-        PairNode served = start("b", "a");
+        ReplicaNode served = start("b", "a");
         assertEquals(Role.PRIMARY, served.status().role());
 
         JsonNode _ = served.execute("colo-resync", Json.object().put("force", true));

@@ -15,21 +15,21 @@ import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.colo.Disks;
-import dev.lockstep.colo.PairTls;
-import dev.lockstep.colo.PrimaryOptions;
-import dev.lockstep.colo.SecondaryOptions;
 import dev.lockstep.colo.SecondaryOptions.Buffers;
-import dev.lockstep.colo.machine.Checkpoints;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.FailoverTo;
 import dev.lockstep.colo.machine.Identity;
 import dev.lockstep.colo.machine.Message;
+import dev.lockstep.colo.machine.Mode;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.OnPeerLoss;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.machine.SyncMode;
+import dev.lockstep.colo.node.NodeOptions;
+import dev.lockstep.colo.node.ReplicaNode;
 import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.nbd.client.RemoteOptions;
 import dev.lockstep.qmp.QmpException;
@@ -46,7 +46,6 @@ import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
 /// Tests a complete in-process secondary through its real listeners.
-@SuppressWarnings("deprecation") // tests the released entry points
 class SecondaryNodeTest {
     private static final int SIZE = 4 << 20;
     private static final int CLUSTER = 64 << 10;
@@ -55,7 +54,7 @@ class SecondaryNodeTest {
     @TempDir
     Path directory;
 
-    private SecondaryNode node;
+    private ReplicaNode node;
     private BarePrimary primary;
     private Buffers buffers;
     private long seed = 1;
@@ -391,12 +390,12 @@ class SecondaryNodeTest {
         node.failover(FailoverTo.CHECKPOINT, false);
         Path otherDisk = directory.resolve("T.raw");
         Files.write(otherDisk, new byte[SIZE]);
-        try (SecondaryNode other = SecondaryNode.start(options("T", false));
+        try (ReplicaNode other = ReplicaNode.start(options("T", false));
                 RemoteDevice guest = guest()) {
             awaitState(State.DEGRADED);
             QmpException noPeer = assertThrows(QmpException.class, () -> node.resync(false));
             assertTrue(noPeer.description().endsWith("pass --secondary and --secondary-monitor"));
-            node.resync(other.targetExport(), monitor("T"), false);
+            node.resync(NbdUri.parse(other.status().listen()), monitor("T"), false);
             guest.write(2 << 20, BarePrimary.filled(8, 1 << 20), WriteFlag.NONE);
             assertReads(guest, 1, 0, 1 << 20);
             awaitState(State.RUNNING);
@@ -427,7 +426,7 @@ class SecondaryNodeTest {
 
     @Test
     void two_processes_cannot_share_a_disk_or_a_buffer_directory() throws Exception {
-        IOException refused = assertThrows(IOException.class, () -> SecondaryNode.start(options("S", false)));
+        IOException refused = assertThrows(IOException.class, () -> ReplicaNode.start(options("S", false)));
         assertTrue(String.valueOf(refused.getMessage()).length() > 20, refused::toString);
     }
 
@@ -435,17 +434,17 @@ class SecondaryNodeTest {
         await().atMost(TIMEOUT).until(() -> node.status().state() == state);
     }
 
-    private void startNode(boolean force) throws IOException {
-        node = SecondaryNode.start(options("S", force));
+    private void startNode(boolean force) throws Exception {
+        node = ReplicaNode.start(options("S", force));
     }
 
-    private void restart(boolean force) throws IOException {
+    private void restart(boolean force) throws Exception {
         node.close();
         startNode(force);
     }
 
     private BarePrimary newPrimary() throws Exception {
-        return new BarePrimary(node.targetExport(), monitor("S"), seed++);
+        return new BarePrimary(NbdUri.parse(node.status().listen()), monitor("S"), seed++);
     }
 
     private BarePrimary newPrimary(DurableRecord record) throws Exception {
@@ -458,25 +457,19 @@ class SecondaryNodeTest {
         return Address.parse("unix:" + directory.resolve(disk + ".monitor"));
     }
 
-    private SecondaryOptions options(String disk, boolean force) {
-        return new SecondaryOptions(
-                "vm1",
-                Disks.lone(directory.resolve(disk + ".raw"), "raw"),
-                buffers,
-                Address.parse("127.0.0.1:0"),
-                Address.parse("unix:" + directory.resolve(disk + ".guest")),
-                monitor(disk),
-                directory.resolve(disk + ".state"),
-                limitBytes,
-                OnPeerLoss.CONTINUE,
-                PrimaryOptions.IO_TIMEOUT_DEFAULT,
-                Checkpoints.WHEN_ASKED,
-                null,
-                null,
-                null,
-                force,
-                false,
-                PairTls.NONE);
+    private NodeOptions options(String disk, boolean force) {
+        return NodeOptions.builder("vm1", Disks.lone(directory.resolve(disk + ".raw"), "raw"))
+                .role(Role.SECONDARY)
+                .mode(Mode.COLO)
+                .buffers(buffers)
+                .bufferLimit(limitBytes)
+                .listen(Address.parse("127.0.0.1:0"))
+                .export(Address.parse("unix:" + directory.resolve(disk + ".guest")))
+                .monitor(monitor(disk))
+                .state(directory.resolve(disk + ".state"))
+                .onPeerLoss(OnPeerLoss.CONTINUE)
+                .force(force)
+                .build();
     }
 
     private RemoteDevice guest() throws BlockException {

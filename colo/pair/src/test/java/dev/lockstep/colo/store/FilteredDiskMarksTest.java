@@ -4,7 +4,6 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import dev.lockstep.block.file.ImageIdentity;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.machine.DiskIdentity;
 import java.io.IOException;
@@ -12,6 +11,7 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.attribute.FileTime;
 import java.util.List;
+import java.util.OptionalLong;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
@@ -39,8 +39,7 @@ class FilteredDiskMarksTest {
     }
 
     private DiskIdentity compare(String recorded) throws IOException {
-        List<String> lines =
-                recorded.lines().map(ImageIdentity::withoutDeviceNumber).toList();
+        List<String> lines = marks().normalize(recorded, OptionalLong.empty());
         marks().checkSettings(lines);
         return marks().compare(lines, SIZES);
     }

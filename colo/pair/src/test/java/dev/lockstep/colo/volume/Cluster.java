@@ -213,7 +213,7 @@ final class Cluster implements AutoCloseable {
     }
 
     private Status.Health health(String host) {
-        return Objects.requireNonNull(node(host).status().health());
+        return node(host).status().health();
     }
 
     static void until(Callable<Boolean> condition) {

@@ -201,10 +201,8 @@ final class Guest implements AutoCloseable {
         long ours = flashBytes();
         if (theirs != ours) {
             throw new Unsupported(
-                    primary.has(FLASH_BYTES)
-                            ? "the writable flash has %d bytes on the primary and %d on the secondary; use files of the same size"
-                                    .formatted(theirs, ours)
-                            : "the primary does not replicate the guest's flash; upgrade Lockstep on the primary");
+                    "the writable flash has %d bytes on the primary and %d on the secondary; use files of the same size"
+                            .formatted(theirs, ours));
         }
         bridgedTaps = primary.path(BRIDGED_TAPS).asInt();
         Optional<String> fault = networkFault();

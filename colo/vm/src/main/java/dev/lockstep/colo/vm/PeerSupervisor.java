@@ -20,7 +20,7 @@ import tools.jackson.databind.node.ObjectNode;
 record PeerSupervisor(Peer peer, Duration timeout) {
     static final String STREAM = "vm-stream";
 
-    /// The stream of a guest with writable flash. Release 0.2.0-beta2 could not relay it, and rejects this name.
+    /// The name of [#STREAM] that the previous release sends for a guest with writable flash.
     static final String FLASH_STREAM = "vm-stream-with-flash";
 
     static final String DISCARD = "vm-discard-standby";
@@ -33,18 +33,14 @@ record PeerSupervisor(Peer peer, Duration timeout) {
     /// Has the secondary start a standby guest, and returns the migration stream to it.
     ///
     /// @param guest the result of [Guest#describe]
-    ByteChannel openStream(ObjectNode guest, boolean withFlash) throws IOException {
+    ByteChannel openStream(ObjectNode guest) throws IOException {
         try {
-            String name = withFlash ? FLASH_STREAM : STREAM;
-            return QmpTunnel.open(peer.monitor(), peer.tls().client(peer.monitor()), name, guest, Qemu.START_TIMEOUT);
+            return QmpTunnel.open(peer.monitor(), peer.tls().client(peer.monitor()), STREAM, guest, Qemu.START_TIMEOUT);
         } catch (QmpException e) {
             if (e.errorClass() != ErrorClass.COMMAND_NOT_FOUND) {
                 throw new IOException("the secondary did not start a standby guest: " + e.description(), e);
             }
-            throw new Unsupported(
-                    withFlash
-                            ? "the secondary cannot replicate flash; run this version of `lockstep vm` on both hosts"
-                            : "the secondary has no supervisor; run `lockstep vm` on both hosts");
+            throw new Unsupported("the secondary has no supervisor; run `lockstep vm` on both hosts");
         }
     }
 

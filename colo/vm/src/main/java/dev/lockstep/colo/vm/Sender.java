@@ -139,7 +139,7 @@ final class Sender {
                 throw new IOException("the guest is paused");
             }
             Flash flash = guest.newFlash();
-            ByteChannel relay = keep(peer.openStream(guest.describe(), !flash.isEmpty()));
+            ByteChannel relay = keep(peer.openStream(guest.describe()));
             SocketChannel qemu = keep(connectQemu());
             StreamCursor stream = new StreamCursor(qemu, relay);
             cursor = stream;

@@ -279,7 +279,7 @@ final class LocalReplica {
         boolean full = kept != null && kept.isExhausted() && status.state() != State.FAILED;
         // A damaged primary has no successor. It serves the rest of its data, which it would not do after a restart.
         boolean keepsRole = status.role() == Role.PRIMARY && node.damage().isPresent();
-        if (!full && !keepsRole && status.health() != null && status.health().disk() == DiskState.FAILED) {
+        if (!full && !keepsRole && status.health().disk() == DiskState.FAILED) {
             throw new IOException(Objects.requireNonNullElse(status.error(), "its disk has failed"));
         }
         if (status.state() == State.RUNNING) {
@@ -396,8 +396,7 @@ final class LocalReplica {
                 membership,
                 inSync,
                 status.disks().getFirst().sizeBytes());
-        String waitingFor =
-                status.health() == null ? null : status.health().clients().waitingFor();
+        String waitingFor = status.health().clients().waitingFor();
         return new HostReport.NodeReport(
                 facts,
                 status.holdsWrites(),

@@ -331,8 +331,7 @@ public final class VolumeWorker {
         if (node.membership().isEmpty()) {
             Side.FailoverOutcome _ = node.failover(FailoverTo.LATEST, false);
         }
-        String id = Objects.requireNonNull(
-                Objects.requireNonNull(node.status().health()).pairId());
+        String id = Objects.requireNonNull(node.status().health().pairId());
         amend(volume, latest -> latest.withMembershipId(id));
     }
 

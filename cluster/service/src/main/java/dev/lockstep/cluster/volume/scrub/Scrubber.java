@@ -178,7 +178,6 @@ public final class Scrubber implements Loop.Step {
         return host.nodes().replica(volume.selector()).filter(node -> {
             Status status = node.status();
             return status.role() == Role.PRIMARY
-                    && status.health() != null
                     && Objects.equals(status.health().pairId(), volume.membershipId());
         });
     }

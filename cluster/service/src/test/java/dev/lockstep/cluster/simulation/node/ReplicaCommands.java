@@ -96,7 +96,8 @@ final class ReplicaCommands implements MemberNode {
                 null,
                 node.record().map(it -> it.identity().pair().toString()).orElse(null),
                 null,
-                members.replicas(null));
+                members.replicas(null),
+                null);
         return new Status(
                 volume.name,
                 node.role(),

@@ -53,12 +53,7 @@ public record Hardware(ObjectNode description) {
     }
 
     /// Rejects a primary whose guest cannot continue on this hardware.
-    ///
-    /// @param primary the primary's description, which release 0.2.0-beta2 does not send
     public void requireSame(JsonNode primary) throws Unsupported {
-        if (primary.isMissingNode()) {
-            return;
-        }
         requireEqual(
                 primary, "/" + ACCELERATOR, "accelerator", "give both hosts access to /dev/kvm, or use -accel tcg");
         requireEqual(primary, "/" + MACHINE, "machine type", "pass -machine with a version that both hosts have");
