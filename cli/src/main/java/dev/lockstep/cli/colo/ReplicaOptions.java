@@ -10,7 +10,6 @@ import dev.lockstep.cli.server.ServerProcess;
 import dev.lockstep.cli.server.SocketAccess;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.Disks.Disk;
-import dev.lockstep.colo.OptionRules;
 import dev.lockstep.colo.Side;
 import dev.lockstep.colo.arbiter.ArbiterOptions;
 import dev.lockstep.colo.machine.Mode;
@@ -126,7 +125,7 @@ final class ReplicaOptions {
             paramLabel = "SECONDS",
             description =
                     "How long a request may stay unanswered before the secondary counts as lost, or the local disk as failed. Default: 10.")
-    private Duration ioTimeout = OptionRules.IO_TIMEOUT_DEFAULT;
+    private Duration ioTimeout = NodeOptions.IO_TIMEOUT_DEFAULT;
 
     @Option(
             names = "--resync-rate",

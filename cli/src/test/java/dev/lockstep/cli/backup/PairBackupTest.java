@@ -8,8 +8,8 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.Slow;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.SecondaryOptions.Buffers;
-import dev.lockstep.colo.machine.Checkpoints;
 import dev.lockstep.colo.machine.FailoverTo;
+import dev.lockstep.colo.machine.OnFullBuffers;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.node.NodeOptions;
@@ -124,7 +124,7 @@ class PairBackupTest {
                         .state(directory.resolve(host + ".state"))
                         .ioTimeout(Duration.ofMinutes(1))
                         .heartbeatTimeout(Duration.ofSeconds(10))
-                        .checkpoints(Checkpoints.WHEN_ASKED)
+                        .onFullBuffers(OnFullBuffers.END)
                         .peer(new NbdUri(socket(peer + ".target"), "vm1"), socket(peer + ".mon"))
                         .build()));
     }

@@ -179,7 +179,4 @@ public interface Side extends AutoCloseable {
     /// listeners.
     @Override
     void close() throws IOException;
-
-    /// Makes [#awaitQuit] return, as the monitor's `quit` does.
-    void quit();
 }

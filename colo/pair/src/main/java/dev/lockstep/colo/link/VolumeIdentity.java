@@ -12,12 +12,7 @@ import java.util.function.Predicate;
 /// @param readOnly whether clients cannot change the volume, which holds for its whole life
 public record VolumeIdentity(String id, Predicate<Nonce> ownsHistory, boolean readOnly) {
     /// The identity of a volume outside a cluster.
-    public static final VolumeIdentity NONE = new VolumeIdentity("", _ -> true);
-
-    /// Identifies a writable volume.
-    public VolumeIdentity(String id, Predicate<Nonce> ownsHistory) {
-        this(id, ownsHistory, false);
-    }
+    public static final VolumeIdentity NONE = new VolumeIdentity("", _ -> true, /* readOnly= */ false);
 
     /// Whether a request may reach the replica. An empty one has no history by which it could reject a join itself.
     public boolean admits(Message.Request request) {

@@ -33,9 +33,6 @@ public sealed interface Order {
     /// Adds a member. A pair gets a membership record first.
     record AddMember(Member member) implements Change {}
 
-    /// Gives a pair a membership record with its two nodes.
-    record Convert() implements Change {}
-
     /// Removes a member.
     ///
     /// @param force whether writes may have to wait afterwards

@@ -4,7 +4,6 @@ import dev.lockstep.block.Shutdown;
 import dev.lockstep.block.filter.throttle.Limits;
 import dev.lockstep.block.filter.throttle.ThrottleGroup;
 import dev.lockstep.colo.Disks;
-import dev.lockstep.colo.OptionRules;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.colo.arbiter.ArbiterOptions;
 import dev.lockstep.colo.disk.ReplicaCopy;
@@ -22,6 +21,7 @@ import dev.lockstep.control.command.Command;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Exports;
 import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.nbd.server.MutualTls;
 import dev.lockstep.qmp.BuildVersion;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpException;
@@ -67,9 +67,9 @@ public final class NodeHost implements Nodes {
             boolean insecure,
             ArbiterOptions arbiter) {
         public Options {
-            OptionRules.checkPrivate("--export", export, insecure || tls.isOn());
-            OptionRules.checkPrivate("--listen", listen, insecure || tls.isOn());
-            OptionRules.checkPrivate("--monitor", monitor, insecure || tls.isOn());
+            MutualTls.checkPrivate("--export", export, insecure || tls.isOn());
+            MutualTls.checkPrivate("--listen", listen, insecure || tls.isOn());
+            MutualTls.checkPrivate("--monitor", monitor, insecure || tls.isOn());
         }
     }
 
@@ -168,7 +168,7 @@ public final class NodeHost implements Nodes {
 
     /// Returns the volume with a name. It is created with this identity if there is none.
     private HostedVolume entry(String volume, VolumeIdentity identity) {
-        OptionRules.checkVolumeName(volume);
+        NodeOptionRules.checkVolumeName(volume);
         return volumes.computeIfAbsent(volume, _ -> {
             if (closed) {
                 throw new IllegalStateException("cannot serve '%s': the host has stopped".formatted(volume));

@@ -2,7 +2,6 @@ package dev.lockstep.colo.node;
 
 import static dev.lockstep.colo.node.NodeOptions.check;
 
-import dev.lockstep.colo.OptionRules;
 import dev.lockstep.colo.link.Peer;
 import dev.lockstep.colo.machine.Checkpoints;
 import dev.lockstep.colo.machine.Enrolment;
@@ -13,11 +12,13 @@ import dev.lockstep.colo.machine.Mode;
 import dev.lockstep.colo.machine.OnPeerLoss;
 import dev.lockstep.colo.machine.SyncMode;
 import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.server.MutualTls;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.List;
 import java.util.Optional;
 import java.util.Set;
+import java.util.regex.Pattern;
 import org.jspecify.annotations.Nullable;
 
 /// Checks that the options of a node are valid together, also for a member of a volume with a membership record.
@@ -26,7 +27,49 @@ final class NodeOptionRules {
     /// Two heartbeat intervals and a margin.
     private static final Duration HEARTBEAT_TIMEOUT_MIN = Duration.ofMillis(500);
 
+    /// 1 to 31 characters, as QEMU's node names: `NAME/SESSION` must fit an export's name too.
+    private static final Pattern NAME = Pattern.compile("[A-Za-z][A-Za-z0-9._-]{0,30}");
+
+    private static final Pattern VOLUME_NAME = Pattern.compile("[A-Za-z0-9][A-Za-z0-9._-]{0,62}");
+
+    /// One cluster each for the active and the hidden disk.
+    private static final long BUFFER_BYTES_MIN = 128L << 10;
+
     private NodeOptionRules() {}
+
+    /// Checks the name of a pair.
+    static void checkName(String name) {
+        if (!NAME.matcher(name).matches()) {
+            throw new IllegalArgumentException(
+                    "--name '%s' must be 1 to 31 letters, digits, '.', '_' and '-', starting with a letter"
+                            .formatted(name));
+        }
+    }
+
+    /// Checks the name of a volume on a host that serves many.
+    static void checkVolumeName(String name) {
+        if (!VOLUME_NAME.matcher(name).matches()) {
+            throw new IllegalArgumentException(
+                    "the volume name '%s' must be 1 to 63 letters, digits, '.', '_' and '-', starting with a letter or a digit"
+                            .formatted(name));
+        }
+    }
+
+    /// Rejects a peer address that is the node's own.
+    private static void checkNotOwn(String option, Address peer, String ownOption, Address own) {
+        if (peer.absolute().equals(own.absolute()) && !own.takesFreePort()) {
+            throw new IllegalArgumentException("%s is %s, which is this node's own %s; give the other node's address"
+                    .formatted(option, peer, ownOption));
+        }
+    }
+
+    /// Rejects two listeners on one address.
+    private static void checkDistinct(String option, Address one, String other, Address two) {
+        if (one.equals(two) && !one.takesFreePort()) {
+            throw new IllegalArgumentException(
+                    "%s and %s are both %s; two listeners need different addresses".formatted(option, other, one));
+        }
+    }
 
     static <T> T required(@Nullable T value, String option) {
         if (value == null) {
@@ -36,29 +79,29 @@ final class NodeOptionRules {
     }
 
     static void checkAddresses(NodeOptions options, boolean protectedOrAllowed) {
-        OptionRules.checkPrivate("--export", options.export, protectedOrAllowed);
-        OptionRules.checkPrivate("--monitor", options.monitor, protectedOrAllowed);
-        OptionRules.checkDistinct("--export", options.export, "--monitor", options.monitor);
+        MutualTls.checkPrivate("--export", options.export, protectedOrAllowed);
+        MutualTls.checkPrivate("--monitor", options.monitor, protectedOrAllowed);
+        checkDistinct("--export", options.export, "--monitor", options.monitor);
         if (options.listen != null) {
-            OptionRules.checkPrivate("--listen", options.listen, protectedOrAllowed);
-            OptionRules.checkDistinct("--listen", options.listen, "--export", options.export);
-            OptionRules.checkDistinct("--listen", options.listen, "--monitor", options.monitor);
+            MutualTls.checkPrivate("--listen", options.listen, protectedOrAllowed);
+            checkDistinct("--listen", options.listen, "--export", options.export);
+            checkDistinct("--listen", options.listen, "--monitor", options.monitor);
         }
         if (options.peer != null) {
             check(
                     options.peer.target().export().equals(options.name),
                     "--secondary names the export '%s', but --name is '%s'; they must be equal"
                             .formatted(options.peer.target().export(), options.name));
-            OptionRules.checkNotOwn("the peer's monitor", options.peer.monitor(), "--monitor", options.monitor);
+            checkNotOwn("the peer's monitor", options.peer.monitor(), "--monitor", options.monitor);
             if (options.listen != null) {
-                OptionRules.checkNotOwn("--peer", options.peer.target().address(), "--listen", options.listen);
+                checkNotOwn("--peer", options.peer.target().address(), "--listen", options.listen);
             }
         }
     }
 
     static void checkCombinations(NodeOptions options, NodeOptions.Builder given) {
         Mode mode = options.settings.mode().mode();
-        OptionRules.checkTimeout(options.ioTimeout);
+        check(options.ioTimeout.isPositive(), "--io-timeout must be greater than zero");
         check(options.resyncRate >= 0, "--resync-rate must not be negative");
         check(options.verifyEvery == null || options.verifyEvery.isPositive(), "--verify-every must be positive");
         check(
@@ -78,7 +121,10 @@ final class NodeOptionRules {
         check(given.buffers != null || given.bufferLimit.isEmpty(), "--buffer-limit needs --buffers");
         check(given.buffers == null || options.listen != null, "a node that is always the primary has no --buffers");
         if (given.buffers != null) {
-            OptionRules.checkBufferLimit(options.buffers.limitBytes());
+            long limit = options.buffers.limitBytes();
+            check(
+                    limit >= BUFFER_BYTES_MIN,
+                    "--buffer-limit %d is less than the minimum of %d bytes".formatted(limit, BUFFER_BYTES_MIN));
         }
         check(
                 options.listen == null || options.sync == SyncMode.UNSPECIFIED,
@@ -146,7 +192,7 @@ final class NodeOptionRules {
 
     /// @throws IllegalArgumentException if an address of the member is malformed
     static void checkAddresses(Member member) {
-        OptionRules.checkDistinct(
+        checkDistinct(
                 "the address of " + member.name(),
                 Address.parse(member.listen()),
                 "its monitor",

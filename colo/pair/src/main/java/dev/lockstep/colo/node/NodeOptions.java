@@ -7,7 +7,6 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.journal.SpaceGuard;
 import dev.lockstep.block.overlay.BufferStore;
 import dev.lockstep.colo.Disks;
-import dev.lockstep.colo.OptionRules;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.colo.SecondaryOptions.Buffers;
 import dev.lockstep.colo.arbiter.ArbiterOptions;
@@ -53,6 +52,9 @@ import org.jspecify.annotations.Nullable;
 public final class NodeOptions {
     /// The default time for which client requests wait while no node can serve them.
     public static final Duration CLIENT_TIMEOUT_DEFAULT = Duration.ofMinutes(2);
+
+    /// The default I/O time-out, which is shorter than the 30 s disk time-out of a Linux guest.
+    public static final Duration IO_TIMEOUT_DEFAULT = Duration.ofSeconds(10);
 
     /// The default time-out of a hook.
     public static final Duration HOOK_TIMEOUT_DEFAULT = Duration.ofMinutes(1);
@@ -213,7 +215,7 @@ public final class NodeOptions {
         private long resyncRate;
         private Duration clearInterval = Duration.ofSeconds(20);
         private @Nullable Duration verifyEvery;
-        private Duration ioTimeout = OptionRules.IO_TIMEOUT_DEFAULT;
+        private Duration ioTimeout = IO_TIMEOUT_DEFAULT;
         Duration heartbeatTimeout = Duration.ofNanos(Timing.HEARTBEAT_TIMEOUT_NANOS);
         private Optional<Duration> clientTimeout = Optional.empty();
         private Duration hookTimeout = HOOK_TIMEOUT_DEFAULT;
@@ -224,7 +226,7 @@ public final class NodeOptions {
         private boolean force;
         private boolean supervised;
         private boolean insecure;
-        private Consumer<String> nameCheck = OptionRules::checkName;
+        private Consumer<String> nameCheck = NodeOptionRules::checkName;
         private PairTls tls = PairTls.NONE;
         private UnaryOperator<BlockDevice> diskFilter = UnaryOperator.identity();
         private ImageLayer imageLayer = ImageLayer.NONE;
@@ -238,7 +240,7 @@ public final class NodeOptions {
 
         /// Accepts the names that the volumes of a [NodeHost] can have.
         Builder hosted() {
-            nameCheck = OptionRules::checkVolumeName;
+            nameCheck = NodeOptionRules::checkVolumeName;
             return this;
         }
 
@@ -473,13 +475,6 @@ public final class NodeOptions {
         /// Sets a shell command that runs after the node has given up the primary role.
         public Builder onDemote(String command) {
             hooks.put(Role.SECONDARY, command);
-            return this;
-        }
-
-        /// Sets both the checkpoint interval and the reaction to full buffers.
-        public Builder checkpoints(Checkpoints checkpoints) {
-            checkpointEvery = checkpoints.every();
-            onFullBuffers = Optional.of(checkpoints.onFullBuffers());
             return this;
         }
 

@@ -405,7 +405,7 @@ public final class ReplicaNode implements Side, MemberNode {
         }
     }
 
-    @Override
+    /// Makes [#awaitQuit] return, as the monitor's `quit` does.
     public void quit() {
         monitor.daemon().quit();
     }

@@ -63,7 +63,7 @@ public abstract class ReplicaSnapshots {
 
     /// Does the slow part of a snapshot, before any client is held. The attempt expires after 30 s.
     ///
-    /// The first call raises the format of the membership record, which release 0.2.0-beta3 cannot read.
+    /// The first call raises the format of the membership record.
     public void prepare(Nonce id) throws IOException, InterruptedException {
         if (actor.node().membership().filter(it -> it.snapshots().isEmpty()).isPresent()) {
             order("take a snapshot of", new Order.AllowSnapshots());

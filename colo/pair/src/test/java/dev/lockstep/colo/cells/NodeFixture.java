@@ -13,11 +13,11 @@ import dev.lockstep.block.overlay.MapHeader;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.SecondaryOptions.Buffers;
 import dev.lockstep.colo.Side;
-import dev.lockstep.colo.machine.Checkpoints;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Identity;
 import dev.lockstep.colo.machine.Mode;
 import dev.lockstep.colo.machine.Nonce;
+import dev.lockstep.colo.machine.OnFullBuffers;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.Standing;
 import dev.lockstep.colo.machine.SyncMode;
@@ -159,7 +159,7 @@ final class NodeFixture {
         return NodeOptions.builder("vm1", Disks.lone(disk(host), "raw"))
                 .state(state(host))
                 .heartbeatTimeout(Duration.ofSeconds(10))
-                .checkpoints(Checkpoints.WHEN_ASKED)
+                .onFullBuffers(OnFullBuffers.END)
                 .force(force);
     }
 

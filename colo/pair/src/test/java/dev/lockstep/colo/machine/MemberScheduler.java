@@ -344,7 +344,7 @@ final class MemberScheduler {
                 Optional.of(new Message.Admission(record, host.name, 0, false, false)),
                 Optional.empty());
         if (world.mutation
-                .identity(new VolumeIdentity("id", world.invariants::isOwnHistory))
+                .identity(new VolumeIdentity("id", world.invariants::isOwnHistory, false))
                 .admits(join)) {
             world.post(host, new Event.PeerRequest(world.id(), join));
         }

@@ -17,9 +17,9 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.SecondaryOptions.Buffers;
-import dev.lockstep.colo.machine.Checkpoints;
 import dev.lockstep.colo.machine.FailoverTo;
 import dev.lockstep.colo.machine.Mode;
+import dev.lockstep.colo.machine.OnFullBuffers;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.machine.SyncMode;
@@ -70,7 +70,7 @@ class FailureCasesTest {
                 .monitor(monitor)
                 .state(directory.resolve("state"))
                 .heartbeatTimeout(Duration.ofSeconds(10))
-                .checkpoints(Checkpoints.WHEN_ASKED)
+                .onFullBuffers(OnFullBuffers.END)
                 .diskDecorator(_ -> new Gate(disk))
                 .bufferDecorator(stores -> (kind, length) -> faulty(kind, stores.create(kind, length)))
                 .build());

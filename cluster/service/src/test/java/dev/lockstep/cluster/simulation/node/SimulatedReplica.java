@@ -2,7 +2,6 @@ package dev.lockstep.cluster.simulation.node;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.cluster.simulation.Simulator;
-import dev.lockstep.colo.OptionRules;
 import dev.lockstep.colo.actor.Actor;
 import dev.lockstep.colo.actor.MachineRunner;
 import dev.lockstep.colo.machine.Action;
@@ -28,6 +27,7 @@ import dev.lockstep.colo.machine.StoredState;
 import dev.lockstep.colo.machine.SyncMode;
 import dev.lockstep.colo.machine.Timing;
 import dev.lockstep.colo.machine.entry.Machine;
+import dev.lockstep.colo.node.NodeOptions;
 import dev.lockstep.colo.node.Nodes;
 import dev.lockstep.qmp.VolumeSelector;
 import dev.lockstep.runtime.Task;
@@ -46,7 +46,7 @@ import java.util.function.Predicate;
 ///
 /// Steps run outside any thread. Long actions run on threads of the host's process.
 final class SimulatedReplica implements MachineRunner {
-    static final Duration IO_TIMEOUT = OptionRules.IO_TIMEOUT_DEFAULT;
+    static final Duration IO_TIMEOUT = NodeOptions.IO_TIMEOUT_DEFAULT;
     private static final String STOPPED = "this node has stopped";
     private static final Duration STOP_TIMEOUT = Duration.ofSeconds(5);
     private static final long STORE_NANOS_MAX = 3_000_000;

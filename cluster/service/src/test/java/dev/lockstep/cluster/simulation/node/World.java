@@ -152,7 +152,7 @@ final class World {
         nodes(host)
                 .attach(
                         volume,
-                        new VolumeIdentity("id-" + volume, _ -> true),
+                        new VolumeIdentity("id-" + volume, _ -> true, false),
                         HOSTS.stream().map(World::member).toList());
     }
 

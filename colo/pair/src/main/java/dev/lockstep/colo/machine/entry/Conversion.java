@@ -33,10 +33,10 @@ final class Conversion {
 
     /// Primary of a pair: gives the volume a membership record. The secondary stores its name in the stage `STORING`.
     ///
-    /// @param order what the operator asked for
+    /// @param order what the operator asked for; empty on the secondary
     /// @param first the record, once both names are known
     private record Converting(
-            Converting.Stage stage, long ticket, Requester requester, Order.Change order, Optional<Membership> first)
+            Converting.Stage stage, long ticket, Requester requester, Optional<Order> order, Optional<Membership> first)
             implements Operation {
         enum Stage {
             /// Waits for the secondary to store its name.
@@ -101,7 +101,7 @@ final class Conversion {
         t.idle();
         MemberTransition member = adopt(t, record);
         if (operation.requester() instanceof Requester.Operator(long request)) {
-            member.defer(new Event.OperatorCommand(request, operation.order()));
+            member.defer(new Event.OperatorCommand(request, operation.order().orElseThrow()));
         }
         return member;
     }
@@ -115,7 +115,7 @@ final class Conversion {
     private static void begin(PairTransition t, Requester requester, Order.Change order) {
         if (peer(t).isEmpty()) {
             t.reject(requester, NEEDS);
-        } else if (!(order instanceof Order.AddMember || order instanceof Order.Convert)) {
+        } else if (!(order instanceof Order.AddMember)) {
             t.reject(
                     requester,
                     "this volume is a pair, and has no membership record; `lockstep colo member add` gives it one");
@@ -125,7 +125,8 @@ final class Conversion {
         } else {
             long call = t.send(new Message.Name(
                     t.peer.session.orElseThrow(), peer(t).orElseThrow().name()));
-            t.node.operation = new Converting(Converting.Stage.NAMING, call, requester, order, Optional.empty());
+            t.node.operation =
+                    new Converting(Converting.Stage.NAMING, call, requester, Optional.of(order), Optional.empty());
         }
     }
 
@@ -138,7 +139,7 @@ final class Conversion {
         } else {
             t.node.name = Optional.of(request.name());
             t.node.operation = new Converting(
-                    Converting.Stage.STORING, t.store(t.record()), requester, new Order.Convert(), Optional.empty());
+                    Converting.Stage.STORING, t.store(t.record()), requester, Optional.empty(), Optional.empty());
         }
     }
 

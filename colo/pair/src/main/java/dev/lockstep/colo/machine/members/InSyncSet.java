@@ -157,7 +157,6 @@ final class InSyncSet {
     private static Optional<Membership> changed(MemberTransition t, Order.Change order) {
         Membership record = t.membership();
         return switch (order) {
-            case Order.Convert _ -> Optional.empty();
             case Order.AllowSnapshots _ -> Revert.allowingSnapshots(t);
             case Order.Revert(Optional<Nonce> snapshot) -> Revert.intending(t, snapshot);
             case Order.AddMember(Member member) ->
