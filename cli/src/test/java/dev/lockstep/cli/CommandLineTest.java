@@ -7,15 +7,15 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import dev.lockstep.colo.machine.Role;
-import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.cli.common.Converters;
 import dev.lockstep.cli.img.ImgCommand;
 import dev.lockstep.cli.vm.VmCommand;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.machine.Mode;
+import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.node.NodeOptions;
 import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.NbdUri;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -188,7 +188,11 @@ class CommandLineTest {
 
     @Test
     void the_name_of_the_pair_is_the_export_of_the_secondary() {
-        NodeOptions.Builder options = NodeOptions.builder("vm2", Disks.lone(Path.of("P.raw"), "raw")).role(Role.PRIMARY).peer(NbdUri.parse("nbd://127.0.0.1:1/vm1"), Address.parse("127.0.0.1:2")).export(Address.parse("unix:/run/p")).monitor(Address.parse("unix:/run/x"));
+        NodeOptions.Builder options = NodeOptions.builder("vm2", Disks.lone(Path.of("P.raw"), "raw"))
+                .role(Role.PRIMARY)
+                .peer(NbdUri.parse("nbd://127.0.0.1:1/vm1"), Address.parse("127.0.0.1:2"))
+                .export(Address.parse("unix:/run/p"))
+                .monitor(Address.parse("unix:/run/x"));
         IllegalArgumentException refused = assertThrows(IllegalArgumentException.class, options::build);
         assertTrue(refused.toString().contains("'vm1'"), refused::toString);
     }

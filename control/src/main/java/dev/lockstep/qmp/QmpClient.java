@@ -69,8 +69,6 @@ public final class QmpClient implements AutoCloseable {
     private final Map<Long, BlockingQueue<Outcome>> waiting = new ConcurrentHashMap<>();
     private final AtomicReference<@Nullable IOException> end = new AtomicReference<>();
     private volatile boolean host;
-    private volatile boolean volumeIds;
-    private volatile boolean streams;
 
     private QmpClient(Address address, ByteChannel channel, Listener listener) {
         this.address = address;
@@ -143,11 +141,9 @@ public final class QmpClient implements AutoCloseable {
                 throw new IOException(address + " did not send a QMP greeting");
             }
             client.host = first.path("QMP").path(QmpServer.HAS_VOLUMES).asBoolean();
-            client.volumeIds = first.path("QMP").path(QmpServer.HAS_VOLUME_IDS).asBoolean();
-            client.streams = first.path("QMP").path(SharedConnection.NAME).asBoolean();
             ObjectNode selection = Json.object();
             if (client.host && volume != null) {
-                selection.put(QmpServer.VOLUME, client.select(VolumeSelector.parse(volume)));
+                selection.put(QmpServer.VOLUME, volume);
             }
             client.execute(QmpServer.NEGOTIATE, selection, timeout);
             usable = true;
@@ -183,21 +179,6 @@ public final class QmpClient implements AutoCloseable {
                             + " pass --tls-psk or --tls-certificates on both sides",
                     e);
         }
-    }
-
-    /// Whether the host checks the ID in a [VolumeSelector]. An earlier release selects by name only.
-    public boolean checksVolumeIds() {
-        return volumeIds;
-    }
-
-    /// Whether the host accepts a [SharedConnection]. Release 0.2.0-beta3 does not.
-    public boolean offersStreams() {
-        return streams;
-    }
-
-    /// Returns a selector in the form that the host accepts.
-    public String select(VolumeSelector volume) {
-        return volumeIds ? volume.toString() : volume.name();
     }
 
     /// Whether the address is that of a host with many volumes.

@@ -301,6 +301,7 @@ public final class QmpServer implements AutoCloseable {
         body.set("version", versionJson());
         body.putArray("capabilities");
         if (volumes != null) {
+            // The previous release reads the last two before it sends a volume's ID or shares a connection.
             body.put(HAS_VOLUMES, true).put(HAS_VOLUME_IDS, true).put(SharedConnection.NAME, true);
         }
         return Json.line(greeting);

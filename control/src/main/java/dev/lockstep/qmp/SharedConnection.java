@@ -12,7 +12,7 @@ import java.util.concurrent.atomic.AtomicReference;
 import org.jspecify.annotations.Nullable;
 
 /// One connection to a host's monitor that carries the monitor connections of many volumes. It is opened on demand.
-/// The host must [offer it][QmpClient#offersStreams]. Thread-safe.
+/// Thread-safe.
 public final class SharedConnection implements AutoCloseable {
     /// The name of the [QmpTunnel], and the member of a host's greeting that announces it.
     static final String NAME = "volume-streams";

@@ -139,7 +139,7 @@ class SharedConnectionTest {
         listen();
 
         try (QmpClient after = connect("a")) {
-            assertTrue(after.offersStreams());
+            assertTrue(after.isHost());
             assertEchoes(after, 1);
         }
     }
