@@ -110,6 +110,12 @@ public final class BaseRule {
         return change(base, file -> only == null || isAmong(file, only), Protects.NEVER);
     }
 
+    /// Releases the overlays that a disk has left. Only their switch records show that, so call it before deleting
+    /// those.
+    public static void releaseLeft(Options base) throws IOException {
+        List<String> _ = change(base, OverlayRecords.switches()::hasLeft, Protects.NEVER);
+    }
+
     /// Releases the images that a commit has merged into a base, unless further overlays read through the top one.
     ///
     /// @param isEmptied whether the top image stays in use, and so protects the base again once it has data

@@ -47,6 +47,19 @@ class BaseRuleTest extends SwitchFixture {
         assertSurvivesRestart();
     }
 
+    @Test
+    void protectsTheBaseAgainAfterAFailedSwitch() throws Exception {
+        createOverlay("top");
+        start("qcow2,node-name=disk,file.driver=file,file.filename=@vm/top");
+        Files.createFile(file("state"));
+        Files.createDirectories(file("vm/top.switched.new/blocked"));
+        String error = runJob("block-commit", "'device': 'e'", true);
+        assertTrue(error.contains("cannot record"), error);
+
+        command = List.of(RAW);
+        assertTrue(refusal().contains("vm/top"));
+    }
+
     private void createOverlay(String name) throws IOException {
         String path = file("vm/" + name).toString();
         NewImage image = NewImage.of(

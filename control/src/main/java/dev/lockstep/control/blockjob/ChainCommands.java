@@ -325,7 +325,14 @@ public final class ChainCommands {
                 freeze.run();
             }
             nodes.recordOverlaysOf(base);
+            BaseRule.committed(topOptions, merged, baseOptions, false);
         };
+        MirrorOptions pivot =
+                new MirrorOptions(null, false, false, MirrorOptions.GRANULARITY_DEFAULT, true, (_, to) -> {
+                    // This precedes the switch, because a server that restarts after it must be able to write the base.
+                    BaseRule.committed(topOptions, merged, baseOptions, false);
+                    return to;
+                });
         baseId.setPostponed(true);
         LiveWork work = ReadWriteWork.of(
                 () -> {
@@ -333,13 +340,11 @@ public final class ChainCommands {
                     // The guest is suspended while the base is reopened, and must not wait for this flush.
                     image(base.name()).device().flush();
                     freeze.run();
+                    nodes.recordOverlaysOf(base);
                 },
-                () -> {
-                    baseId.completeCommit();
-                    BaseRule.committed(topOptions, merged, baseOptions, false);
-                },
+                baseId::completeCommit,
                 () -> active
-                        ? new MirrorWork(options, first, grown(base, first), MirrorOptions.BACKGROUND)
+                        ? new MirrorWork(options, first, grown(base, first), pivot)
                         : new MergeWork(options, highest, grown(base, highest), relink));
         JobTerms terms = asked.job().terms(new Failures(asked.onError(), asked.onError()), null);
         jobs.promise(id, work);

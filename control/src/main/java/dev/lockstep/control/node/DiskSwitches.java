@@ -142,8 +142,8 @@ public final class DiskSwitches implements SwitchRecorder {
             } else if (followed.stream()
                     .map(disks::get)
                     .noneMatch(it -> it != null && it.now().uses(disk.named()))) {
-                attempt(() ->
-                        new DiskRecords(store).retire(disk.named(), disk.start().server()));
+                attempt(() -> new DiskRecords(store)
+                        .retire(disk.named(), disk.now().options(), disk.start().server()));
             }
         });
     }
@@ -377,7 +377,7 @@ public final class DiskSwitches implements SwitchRecorder {
             key = top.name() + "#" + number;
         }
         if (writes) {
-            attempt(() -> new DiskRecords(store).retire(place, start.server()));
+            attempt(() -> new DiskRecords(store).retire(place, now.options(), start.server()));
         }
     }
 

@@ -14,7 +14,9 @@ import java.util.List;
 /// @hidden
 public record DiskRecords(SwitchStore store) {
     /// Deletes the records of a disk whose server has been started with the name of the current image.
-    public void retire(ImagePlace current, String server) throws IOException {
+    ///
+    /// @param options open that image
+    public void retire(ImagePlace current, Options options, String server) throws IOException {
         // Earlier releases have stored the server only in the record of its start command's image.
         List<SwitchRecord> rest = new ArrayList<>(store.list(current));
         rest.removeIf(it -> !it.isOf(server) && !it.start().equals(SwitchRecord.Start.NONE));
@@ -31,6 +33,7 @@ public record DiskRecords(SwitchStore store) {
             }
         }
         if (trail.stream().anyMatch(it -> it.isOf(server))) {
+            BaseRule.releaseLeft(options);
             // In this order, no crash leaves a trail that ends before the current image.
             for (SwitchRecord record : trail.reversed()) {
                 if (SwitchStore.within(SwitchStore.TIMEOUT, () -> store.delete(record.image()))

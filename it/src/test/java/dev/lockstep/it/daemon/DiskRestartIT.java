@@ -151,6 +151,21 @@ class DiskRestartIT {
     }
 
     @Test
+    void an_overlay_that_the_disk_has_left_never_makes_its_base_read_only() throws Exception {
+        try (Lockstep _ = serve("-f raw @old")) {
+            succeed("disk snapshot --monitor unix:@qmp @left");
+            succeed("disk move --shallow --monitor unix:@qmp @new");
+            succeed("disk merge --monitor unix:@qmp");
+        }
+        // The first start deletes the switch records.
+        for (int start = 0; start < 2; start++) {
+            try (Lockstep server = serve("-f raw @old")) {
+                io(server, "write 0 4k");
+            }
+        }
+    }
+
+    @Test
     void a_snapshot_does_not_permit_writes_to_the_public_file_that_an_image_names() throws Exception {
         Files.createDirectory(directory.resolve("downloads"));
         for (Path path : List.of(directory, directory.resolve("old"))) {
