@@ -299,6 +299,8 @@ final class NewTarget implements Closeable {
                 for (Path link : links) {
                     if (!link.equals(path) && NeededFiles.isSameFile(name, link.toString())) {
                         Files.delete(link);
+                        // A link that returned after a power cut would keep the space of a deleted image.
+                        DirectorySync.parentOf(link);
                     }
                 }
             }

@@ -1,6 +1,7 @@
 package dev.lockstep.image.switches;
 
 import dev.lockstep.block.AtomicFile;
+import dev.lockstep.block.DirectorySync;
 import java.io.IOException;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
@@ -28,9 +29,12 @@ public record CopyClaim(String disk, String storage) {
         }
     }
 
-    /// Ends the claim, once the storage holds a complete copy or is empty.
+    /// Ends the claim durably, once the storage holds a complete copy or is empty.
     public void release() throws IOException {
-        Files.deleteIfExists(file(storage));
+        Path file = file(storage);
+        if (Files.deleteIfExists(file)) {
+            DirectorySync.parentOf(file);
+        }
     }
 
     /// Ends any disk's claim on storage that receives another image. A state directory that is not writable is ignored.
