@@ -110,14 +110,21 @@ public record NamePolicy(
             String file = image.places().size() == 1 ? image.places().getFirst() : "IMAGE";
             throw new BlockException(
                     Kind.INVALID,
-                    ("%1$s names '%2$s', which is outside its directory%3$s. If you trust the image, run `lockstep img"
+                    ("%1$s names '%2$s', which is %3$s. If you trust the image, run `lockstep img"
                                     + " accept '%4$s'` once, or pass --allow-path '%2$s'")
                             .formatted(
                                     image.places().size() == 1 ? file : "the image",
                                     Urls.redact(name).replace("'", "'\\''"),
-                                    isReadBacking ? " and not readable by every user" : "",
+                                    describeRefused(name, isReadBacking),
                                     file.replace("'", "'\\''")));
         }
+    }
+
+    private static String describeRefused(String name, boolean isReadBacking) {
+        if (ImageName.hasProtocol(name)) {
+            return "not a plain file in its directory";
+        }
+        return isReadBacking ? "outside its directory and not readable by every user" : "outside its directory";
     }
 
     /// Returns whether a name needs no further permission of a path. Fails if it breaks a rule for URLs.
