@@ -24,6 +24,10 @@ final class ColoStack extends DaemonStack {
         Image hidden = scenario.images.create(bufferFormat, initial.length, image, false);
         Image active = scenario.images.create(bufferFormat, initial.length, hidden, false);
         ObjectNode replica = Cli.json("{'driver':'replication','mode':'secondary','top-id':'top','file':'active'}");
+        if (scenario.images.has("luks")) {
+            // The active and the hidden disk are plain images.
+            replica.put("decrypt", true);
+        }
         ObjectNode quorum =
                 Cli.json("{'driver':'quorum','vote-threshold':1,'read-pattern':'fifo','children':[%s]}", replica);
         startDaemon(

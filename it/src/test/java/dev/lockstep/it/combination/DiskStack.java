@@ -14,8 +14,10 @@ import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.Host;
 import dev.lockstep.image.switches.SwitchStore;
 import java.io.IOException;
+import java.nio.file.DirectoryStream;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.nio.file.StandardCopyOption;
 import java.util.List;
 import java.util.concurrent.Callable;
 import java.util.concurrent.FutureTask;
@@ -28,12 +30,19 @@ final class DiskStack extends DaemonStack {
     /// How long the guest may write at the step. During a switch its requests are suspended, and never complete.
     private static final int GUEST_MILLIS = 400;
 
+    private static final Path HOST_STATE = SwitchStore.HOST.directory().getParent();
+
     private final CrashPoint crash;
+
+    /// The state directory of the server process, which is on the drive.
+    private final Path state;
+
     private boolean hasStarted;
 
     DiskStack(Scenario scenario) {
         super(scenario);
         crash = scenario.crash;
+        state = scenario.drive.root.resolve("state");
     }
 
     @Override
@@ -43,8 +52,10 @@ final class DiskStack extends DaemonStack {
             return;
         }
         hasStarted = true;
-        server.environment =
-                crash.environment(scenario.directory) + " LOCKSTEP_STATE_DIR=" + scenario.drive.root.resolve("state");
+        // A user's `img create` has the same state directory as the server.
+        copyOverlayLists(HOST_STATE, state);
+        scenario.drive.sync();
+        server.environment = crash.environment(scenario.directory) + " LOCKSTEP_STATE_DIR=" + state;
         if (chosen.is(CACHE, "default") && scenario.random.nextBoolean()) {
             String disk = image.served(chosen, "").equals(image.node())
                     ? image.arguments()
@@ -183,7 +194,8 @@ final class DiskStack extends DaemonStack {
             scenario.storage.sync();
         }
         // A server in this JVM costs much less. It gets the records that have survived on the drive.
-        Path records = scenario.drive.root.resolve("state/switches");
+        copyOverlayLists(state, HOST_STATE);
+        Path records = state.resolve("switches");
         if (Files.exists(records)) {
             Host.run(
                     "cp",
@@ -193,6 +205,20 @@ final class DiskStack extends DaemonStack {
         }
         server.restart();
         resume();
+    }
+
+    /// Copies the lists of overlays that concern this case to another state directory.
+    private void copyOverlayLists(Path from, Path to) throws IOException {
+        if (Files.isDirectory(from.resolve("overlays"))) {
+            Path target = Files.createDirectories(to.resolve("overlays"));
+            try (DirectoryStream<Path> lists = Files.newDirectoryStream(from.resolve("overlays"), "*.json")) {
+                for (Path list : lists) {
+                    if (Files.readString(list).contains(scenario.directory + "/")) {
+                        Files.copy(list, target.resolve(list.getFileName()), StandardCopyOption.REPLACE_EXISTING);
+                    }
+                }
+            }
+        }
     }
 
     private void assertResult(int chainLength) throws Exception {
