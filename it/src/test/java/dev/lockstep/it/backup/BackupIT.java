@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.Host;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.block.Ports;
@@ -101,6 +102,28 @@ class BackupIT {
                     .expectSuccess();
             assertTrue(Peer.run("nbdinfo", served.uri()).output().contains("is_read_only: true"));
             assertEquals(0, served.terminate());
+        }
+    }
+
+    @Test
+    void encryption_below_another_node_is_found_on_a_server_that_does_not_check_it() throws Exception {
+        String secret = "--object secret,id=key,data=password";
+        Tool.succeed(words("img create " + secret + " -f luks -o key-secret=key,iter-time=1 @/luks 1M"));
+        Path link =
+                Files.createSymbolicLink(directory.resolve("qemu-storage-daemon"), Lockstep.ROOT.resolve("lockstep"));
+        Process server = Host.start(
+                directory.resolve("log"),
+                words(link + " " + secret + " --chardev socket,id=c,server=on,wait=off,path=@/mon"
+                        + " --monitor chardev=c --blockdev node-name=top,driver=raw,"
+                        + "file.driver=luks,file.key-secret=key,file.file.driver=file,file.file.filename=@/luks"));
+        try {
+            await().atMost(Lockstep.RUN_LIMIT).until(() -> Files.exists(directory.resolve("mon")));
+            String errors = Tool.run(words(RUN + " --disk top")).errors();
+            assertTrue(errors.contains("as plain text"), errors);
+            Tool.succeed(words(RUN + " --disk top --decrypt"));
+        } finally {
+            server.destroyForcibly().waitFor();
+            Files.delete(link);
         }
     }
 
