@@ -28,7 +28,8 @@ final class DebianEtcd {
 
     private static final Duration TIMEOUT = Duration.ofSeconds(20);
     private static final Duration POLL_INTERVAL = Duration.ofMillis(200);
-    private static final String REMEDY = "Run the cluster's etcd on other hosts, or found the cluster with --etcd";
+    private static final String REMEDY =
+            "Run the cluster's etcd on other hosts, or found the cluster with --etcd and an address that every host can reach";
 
     private DebianEtcd() {}
 

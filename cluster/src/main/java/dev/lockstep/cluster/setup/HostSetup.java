@@ -44,6 +44,9 @@ public final class HostSetup {
     /// Whether the set-up configures and starts a member of etcd.
     private final boolean runsEtcd;
 
+    /// False if the inviter's etcd is known to hold the cluster, and awaits no member on this host.
+    private final boolean mayFoundEtcd;
+
     /// Whether the cluster has or has had this host, whose key may then be replaced.
     private final boolean isKnown;
 
@@ -56,6 +59,7 @@ public final class HostSetup {
     public HostSetup(HostSettings host, boolean mayFoundEtcd, boolean isKnown, boolean isRemoved) {
         configFile = host.configFile();
         this.host = host;
+        this.mayFoundEtcd = mayFoundEtcd;
         this.isKnown = isKnown;
         this.isRemoved = isRemoved;
         // A repeated set-up keeps the member that the host has, which `cluster add-etcd` may have configured.
@@ -192,11 +196,17 @@ public final class HostSetup {
         if (host.managed() != null) {
             return;
         }
+        Optional<String> clusterId;
         try {
-            var _ = ClusterSetup.check(config);
+            clusterId = ClusterSetup.check(config);
         } catch (IOException _) {
             // On a busy host, the first request of a new JVM can exceed the time-out of the etcd client.
-            var _ = ClusterSetup.check(config);
+            clusterId = ClusterSetup.check(config);
+        }
+        if (clusterId.isEmpty() && !mayFoundEtcd) {
+            throw new IOException(
+                    "cannot join: the etcd that --etcd names on this host does not hold the cluster, so this host would found a second one."
+                            + " Make the cluster's etcd listen on an address that this host can reach, and pass that address");
         }
     }
 

@@ -82,7 +82,7 @@ public record Inviter(Address.Tcp monitor) {
             Optional<HostRecord> known = Files.exists(host.configFile()) ? findRecord(client, host) : Optional.empty();
             return new Admission(
                     status.host(),
-                    status.fault() != null || awaitsMember(client, host),
+                    status.fault() != null || status.hosts().isEmpty() || awaitsMember(client, host),
                     known.isPresent(),
                     known.filter(it -> it.mode() == HostRecord.Mode.REMOVED).isPresent());
         }

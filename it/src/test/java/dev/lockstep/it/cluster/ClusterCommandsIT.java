@@ -10,6 +10,7 @@ import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Ports;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.pool.DirectoryPool;
+import dev.lockstep.it.Etcd;
 import dev.lockstep.it.Guide;
 import dev.lockstep.it.Lockstep;
 import dev.lockstep.it.Peer;
@@ -140,6 +141,22 @@ class ClusterCommandsIT {
         assertEquals(
                 "rwxr-x---",
                 PosixFilePermissions.toString(Files.getPosixFilePermissions(directory.resolve("alpha/pool"))));
+    }
+
+    @Test
+    void a_host_does_not_join_with_another_etcd_than_the_clusters() throws Exception {
+        String join = joinCommand(
+                setUp("alpha", "init --name alpha --etcd-hosts %s:%d".formatted(address("alpha"), ETCD_PORT)));
+        start("alpha");
+        awaitHosts(List.of("alpha"));
+        try (Etcd other = new Etcd(directory)) {
+            String command = "%s --name bravo --address %s"
+                    .formatted(
+                            join.replaceFirst("--etcd-hosts \\S+", "--etcd etcd://127.0.0.1:" + other.port()),
+                            address("bravo"));
+            assertRejected("would found a second one", setUp("bravo", command));
+        }
+        assertEquals(List.of(), files("bravo"));
     }
 
     private String initCommand() {
