@@ -8,6 +8,6 @@ public final class ShellWords {
 
     /// Returns a word, quoted for a shell if necessary.
     public static String quoted(String word) {
-        return word.matches("[\\w/:,.=+-]+") ? word : "'" + word.replace("'", "'\\''") + "'";
+        return word.matches("[\\w/:,.=+@-]+") ? word : "'" + word.replace("'", "'\\''") + "'";
     }
 }

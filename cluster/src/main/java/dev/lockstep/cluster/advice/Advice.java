@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.advice;
 
+import dev.lockstep.block.text.ShellWords;
 import org.jspecify.annotations.Nullable;
 
 /// An action that solves a problem, with its objects.
@@ -64,7 +65,7 @@ public record Advice(
         String arguments = action.command
                 .replace("{host}", String.valueOf(host))
                 .replace("{volume}", String.valueOf(volume))
-                .replace("{item}", String.valueOf(item));
+                .replace("{item}", ShellWords.quoted(String.valueOf(item)));
         return arguments.isEmpty() ? "" : "`lockstep %s%s`".formatted(arguments, force ? " --force" : "");
     }
 

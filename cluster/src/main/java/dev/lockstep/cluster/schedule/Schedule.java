@@ -1,6 +1,7 @@
 package dev.lockstep.cluster.schedule;
 
 import dev.lockstep.backup.Retention;
+import dev.lockstep.block.text.ShellWords;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.Sorted;
 import java.time.DateTimeException;
@@ -136,7 +137,7 @@ public record Schedule(String kind, Target target, long intervalSeconds, Keep ke
         words.add(
                 switch (target.type()) {
                     case ALL -> "--all";
-                    case GUEST -> "--guest " + quoteIfNeeded(target.name());
+                    case GUEST -> "--guest " + ShellWords.quoted(target.name());
                     case VOLUME -> target.name();
                 });
         words.add("--every %d --time-zone %s".formatted(intervalSeconds, keep.zone()));
@@ -153,17 +154,14 @@ public record Schedule(String kind, Target target, long intervalSeconds, Keep ke
         addCount.accept("--keep-monthly", kept.monthly());
         settings.forEach((key, value) -> {
             switch (key) {
-                case AT, RATE, REPO, VERIFY_EVERY, VERIFY_RATE -> words.add("--" + key + " " + quoteIfNeeded(value));
+                case AT, RATE, REPO, VERIFY_EVERY, VERIFY_RATE ->
+                    words.add("--" + key + " " + ShellWords.quoted(value));
                 case QUIESCE, COMPRESS -> words.add("--" + key);
                 case ENCRYPT -> words.add("--key-file FILE");
                 default -> {}
             }
         });
         return String.join(" ", words);
-    }
-
-    private static String quoteIfNeeded(String word) {
-        return word.matches("[\\w./:-]+") ? word : Names.quote(word);
     }
 
     Cadence cadence() {

@@ -5,6 +5,8 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.backup.Retention;
+import dev.lockstep.cluster.advice.Action;
+import dev.lockstep.cluster.advice.Advice;
 import dev.lockstep.cluster.advice.Note;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
@@ -52,6 +54,18 @@ class ScheduleIndexTest {
 
     private static RunRecord claimed(long startMs) {
         return RunRecord.never("id-data").claimed(new RunRecord.Claim("a", "token", startMs, 0));
+    }
+
+    @Test
+    void advised_commands_quote_a_location_for_the_shell() {
+        String location = "/mnt/Bob's backups";
+        String quoted = "--repo '/mnt/Bob'\\''s backups'";
+        Schedule schedule =
+                new Schedule("backup", Target.ALL, 3600, schedule(Target.ALL).keep(), Map.of(Schedule.REPO, location));
+        assertTrue(schedule.command().endsWith(quoted), schedule.command());
+        assertEquals(
+                "`lockstep backup restore --all %s --cancel`".formatted(quoted),
+                Advice.to(Action.CANCEL_RESTORE).onItem(location).command());
     }
 
     @Test
