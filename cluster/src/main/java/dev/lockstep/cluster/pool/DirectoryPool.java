@@ -422,7 +422,9 @@ public final class DirectoryPool implements Pool {
     public void saveCatalog(Catalog catalog) throws IOException {
         requirePresent();
         try {
-            AtomicFile.replace(catalog(), RecordJson.text(new SavedCatalog(catalog.entries(""))));
+            String text = RecordJson.text(new SavedCatalog(catalog.entries("")));
+            // The guests' definitions have passwords, and a directory that the operator has created may be public.
+            AtomicFile.replace(catalog(), it -> Files.writeString(SideFiles.createIfMissing(it, null), text));
         } catch (IOException e) {
             throw failure("write", catalog(), e);
         }

@@ -216,7 +216,6 @@ public final class HostSetup {
         }
         if (!Files.isDirectory(config.pool())) {
             files.createDirectory(config.pool());
-            // The copy of the catalog has the passwords in the guests' definitions.
             Files.setPosixFilePermissions(config.pool(), PosixFilePermissions.fromString("rwxr-x---"));
         }
         List<Path> before = entries(config.pool());

@@ -12,6 +12,7 @@ import dev.lockstep.cluster.catalog.VolumeRecord;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.nio.file.attribute.PosixFilePermissions;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
@@ -93,6 +94,9 @@ class DirectoryPoolTest {
         pool.saveCatalog(Catalog.EMPTY.with(new CatalogEdit().put(VOLUME).put("volumes/../x", "{}")));
         assertEquals(Map.of("vm1", VOLUME), pool.loadCatalog().volumes());
         assertEquals(Set.of("volumes/../x"), pool.loadCatalog().faults().keySet());
+        assertEquals(
+                PosixFilePermissions.fromString("rw-------"),
+                Files.getPosixFilePermissions(directory.resolve("pool/catalog.json")));
         Files.writeString(directory.resolve("pool/catalog.json"), "{\"entries\":");
         assertEquals(Map.of(), pool.loadCatalog().volumes());
     }
