@@ -17,10 +17,11 @@ public final class SwitchedOverlays implements OverlayRecords.Switches {
     @Override
     public boolean hasLinked(String overlay, String base) {
         String location = locate(base);
-        if (location.isEmpty()) {
+        String overlayLocation = locate(overlay);
+        if (location.isEmpty() || overlayLocation.isEmpty()) {
             return false;
         }
-        ImagePlace above = ImagePlace.of(overlay);
+        ImagePlace above = ImagePlace.of(overlayLocation);
         ImagePlace below = ImagePlace.of(location);
         // A public file gets into a chain on an image's word alone. Only a switch away from it shows that it was a
         // disk.

@@ -165,6 +165,23 @@ class DiskRestartIT {
         }
     }
 
+    /// Earlier releases have written no lists of overlays.
+    @Test
+    void the_switch_record_alone_lets_a_snapshot_on_an_export_open_its_base() throws Exception {
+        succeed("img create -f raw @volume 8M");
+        try (Lockstep _ = Lockstep.start(words("nbd -t -e 0 -f raw -k @far @volume"))) {
+            try (Lockstep server = serve("-f raw @old")) {
+                io(server, "write -P 7 0 4k");
+                succeed("disk snapshot --monitor unix:@qmp nbd+unix:///?socket=@far");
+            }
+            Files.delete(directory.resolve("old.overlays"));
+            Files.setPosixFilePermissions(directory.resolve("old"), PosixFilePermissions.fromString("rw-------"));
+            try (Lockstep server = serve("-f raw @old")) {
+                io(server, "read -P 7 0 4k");
+            }
+        }
+    }
+
     @Test
     void a_snapshot_does_not_permit_writes_to_the_public_file_that_an_image_names() throws Exception {
         Files.createDirectory(directory.resolve("downloads"));
