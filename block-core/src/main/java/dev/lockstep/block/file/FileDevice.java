@@ -74,8 +74,8 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
         cachedReads = new CachedReads(file);
         syncs = new FileSync(this, file, options);
         blockLock = new RangeLock(file.alignment());
-        // With direct I/O there are no dirty pages that a failed sync could lose.
-        flusher = cache.direct() ? Flusher.retrying(this::sync) : new Flusher(this::sync);
+        // A failure is permanent with direct I/O too: the drive's own cache may have lost the writes.
+        flusher = new Flusher(this::sync);
         canWriteNow = !cache.direct() && !cache.writeThrough();
         usesNativeAio = cache.direct() && options.aio() != Aio.THREADS && !Simulation.isActive();
         boolean syncsItself = cache.writeThrough() || cache == CacheMode.UNSAFE;

@@ -65,15 +65,14 @@ class FileFaultTest {
             """);
         Path disk = directory.resolve("disk.raw");
         FileOpener.create(disk, MIB);
-        String output = runWith(shim, FlushThrice.class, disk, "WRITEBACK");
-        List<String> answers = output.lines().toList();
-        assertEquals(3, answers.size(), output);
-        for (String answer : answers) {
-            assertTrue(answer.startsWith("IO ") && answer.contains("Input/output error"), answer);
+        for (String cache : List.of("WRITEBACK", "NONE")) {
+            String output = runWith(shim, FlushThrice.class, disk, cache);
+            List<String> answers = output.lines().toList();
+            assertEquals(3, answers.size(), output);
+            for (String answer : answers) {
+                assertTrue(answer.startsWith("IO ") && answer.contains("Input/output error"), answer);
+            }
         }
-        output = runWith(shim, FlushThrice.class, disk, "NONE");
-        assertTrue(output.startsWith("IO "), output);
-        assertTrue(output.endsWith("done\ndone"), "no page cache could lose anything: " + output);
     }
 
     @Test
