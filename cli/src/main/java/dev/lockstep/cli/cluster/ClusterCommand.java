@@ -30,7 +30,6 @@ import picocli.CommandLine.Command;
 import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Option;
 import picocli.CommandLine.Parameters;
-import tools.jackson.databind.node.ObjectNode;
 
 /// `lockstep cluster`, and its commands for status and maintenance.
 @Command(
@@ -283,11 +282,7 @@ public final class ClusterCommand extends CommandGroup {
                         "pass --replace-after, --rebuild-rate, --rebalance, --rebalance-after, --scrub-interval or --scrub-rate");
             }
             AllSettings settings = client.call(ClusterCalls.SET, changes);
-            ObjectNode json = RecordJson.tree(settings).removeNulls();
-            // The service of an earlier release returns nothing.
-            print(
-                    json.isEmpty() ? json.put("replaceAfterSeconds", changes.replaceAfter()) : json,
-                    describe(settings, changes));
+            print(RecordJson.tree(settings).removeNulls(), describe(settings, changes));
         }
 
         private static @Nullable Long seconds(String name, @Nullable Duration time) {
@@ -310,7 +305,7 @@ public final class ClusterCommand extends CommandGroup {
                                 : "Each host sends up to %s/s for rebuilds.".formatted(Sizes.human(rate)));
             }
             RebalanceSettings rebalancing = settings.rebalance();
-            if (rebalancing != null && (changes.rebalance() != null || changes.rebalanceAfter() != null)) {
+            if (changes.rebalance() != null || changes.rebalanceAfter() != null) {
                 lines.add(
                         rebalancing.enabled()
                                 ? "Replicas are rebalanced once all hosts have been steady for %d s."
@@ -318,7 +313,7 @@ public final class ClusterCommand extends CommandGroup {
                                 : "Rebalancing is switched off. A move that has begun is completed.");
             }
             ScrubSettings scrub = settings.scrub();
-            if (scrub != null && (changes.scrubInterval() != null || changes.scrubRate() != null)) {
+            if (changes.scrubInterval() != null || changes.scrubRate() != null) {
                 lines.add(
                         scrub.isEnabled()
                                 ? "Each volume is scrubbed every %d s, at up to %s/s on each host."

@@ -86,9 +86,8 @@ final class DriveCommand extends CommandGroup {
             ClusterStatus status = statusForList(client);
             status.storageHosts().stream()
                     .filter(it -> it.drives().isEmpty())
-                    .forEach(it -> printProgress(
-                            "warning: %s is offline or runs an earlier release, so its drive is not listed"
-                                    .formatted(it.name())));
+                    .forEach(it ->
+                            printProgress("warning: %s is offline, so its drive is not listed".formatted(it.name())));
             print(RecordJson.value(status.drives()), StatusText.drives(status.drives()));
         }
     }

@@ -252,7 +252,7 @@ public final class GuestCommand extends CommandGroup {
                 if (guest.restartCause() != null) {
                     text.append("\n%s: last restarted because %s".formatted(guest.name(), guest.restartCause()));
                 }
-                if (guest.policy() != null && !guest.policy().equals(GuestPolicy.DEFAULT)) {
+                if (!guest.policy().equals(GuestPolicy.DEFAULT)) {
                     text.append("\n" + guest.name() + ": " + GuestSetCommand.describe(guest.policy()));
                 }
             }

@@ -7,7 +7,6 @@ import dev.lockstep.cli.common.OptionFile;
 import dev.lockstep.cli.common.ServerConfig;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cluster.ClusterClient;
-import dev.lockstep.cluster.ClusterStatus;
 import dev.lockstep.cluster.access.ClusterKey;
 import dev.lockstep.cluster.access.JoinToken;
 import dev.lockstep.cluster.access.KeyRing;
@@ -56,9 +55,7 @@ final class InviteCommand implements Callable<Integer> {
             description = "How long the token is valid, in seconds or with the unit m, h or d. Default: 1h.")
     private @Nullable Duration validity;
 
-    @Option(
-            names = "--key",
-            description = "Print the permanent key instead of a token, as a host of an earlier release needs it.")
+    @Option(names = "--key", description = "Print the permanent key instead of a token.")
     private boolean printsKey;
 
     @Override
@@ -71,21 +68,13 @@ final class InviteCommand implements Callable<Integer> {
         }
         ServerConfig file = ClusterOption.readDefault();
         List<EtcdMember> members = List.of();
-        boolean knowsTokens = true;
         try (ClusterClient client = new ClusterOption().client()) {
-            ClusterStatus status = client.status();
-            knowsTokens = status.hosts().stream()
-                    .noneMatch(host -> host.name().equals(status.host()) && host.leased() && host.version() == null);
-            if (status.fault() == null) {
+            if (client.status().fault() == null) {
                 members = client.etcdMembers();
             }
         } catch (IOException e) {
             System.err.println("lockstep cluster invite: warning: no host can join until this host's service responds: "
                     + Failure.sentence(e));
-        }
-        if (!knowsTokens && !printsKey) {
-            throw new IOException(
-                    "cannot issue a token: this host's service runs an earlier release; restart it, or pass --key");
         }
         Optional<ManagedEtcd> etcd = members.isEmpty() ? savedMembers(file) : Optional.of(ManagedEtcd.of(members));
         print(file, etcd, printsKey ? null : Objects.requireNonNullElse(validity, VALIDITY_DEFAULT));

@@ -197,11 +197,7 @@ public final class StatusText {
                         seconds == 0 ? "is queued" : "begins in " + age(Duration.ofSeconds(seconds)));
     }
 
-    /// A host that answers with an earlier release reports no formats.
     private static String version(ClusterStatus.HostStatus host) {
-        if (host.format() == 0) {
-            return NONE;
-        }
         return "%s (format %d)".formatted(host.version() == null ? "older" : host.version(), host.format());
     }
 
@@ -251,19 +247,18 @@ public final class StatusText {
                 .forEach(it -> lines.add("Drive on %s: %s".formatted(it.host(), it.drive())));
         Optional.ofNullable(volume.claimOwner()).ifPresent(it -> lines.add("Claimed by: " + it));
         Optional.ofNullable(volume.sha256()).ifPresent(it -> lines.add("Read-only, with the SHA-256 " + it));
-        // The service of an earlier release reports no scrub.
-        Optional.ofNullable(volume.scrub()).ifPresent(it -> lines.add("Last scrub: " + scrub(it, volume.sizeBytes())));
+        lines.add("Last scrub: " + scrub(volume.scrub(), volume.sizeBytes()));
         Optional.ofNullable(volume.integrity())
                 .filter(it -> it.uncheckedBytes() > 0)
                 .ifPresent(it -> lines.add("Checksums: %s computed"
                         .formatted(Units.percent(volume.sizeBytes() - it.uncheckedBytes(), volume.sizeBytes()))));
-        Optional.ofNullable(volume.limits())
+        Optional.of(volume.limits())
                 .map(StatusText::limits)
                 .filter(it -> !it.isEmpty())
                 .ifPresent(it -> lines.add("Limits: " + it));
-        Optional.ofNullable(volume.io())
-                .filter(it -> !it.equals(IoRates.IDLE))
-                .ifPresent(it -> lines.add("I/O: " + io(it)));
+        if (!volume.io().equals(IoRates.IDLE)) {
+            lines.add("I/O: " + io(volume.io()));
+        }
         volume.notes().forEach(note -> lines.add("Note: " + note));
         return String.join("\n", lines);
     }

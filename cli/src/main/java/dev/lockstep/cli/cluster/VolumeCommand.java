@@ -251,7 +251,7 @@ public final class VolumeCommand extends CommandGroup {
 
         @Override
         void run(ClusterClient client) throws IOException, InterruptedException {
-            var _ = client.call(VolumeCalls.MOVE, new VolumeCalls.Move(name, from, to, drive));
+            var _ = client.move(name, from, to, drive);
             printVolume(client, name, wait.waits());
         }
     }

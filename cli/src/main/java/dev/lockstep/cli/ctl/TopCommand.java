@@ -149,8 +149,7 @@ public final class TopCommand implements Callable<Integer> {
         cluster.volumes().stream()
                 .filter(volume -> only == null
                         || volume.name().equals(VolumeSelector.parse(only).name()))
-                .sorted(Comparator.comparingDouble(
-                        volume -> volume.io() == null ? 0 : -volume.io().iops()))
+                .sorted(Comparator.comparingDouble(volume -> -volume.io().iops()))
                 .limit(VOLUMES_MAX)
                 .forEach(volume -> {
                     ObjectNode row = rows.addObject()
@@ -158,10 +157,8 @@ public final class TopCommand implements Callable<Integer> {
                             .put("guest", Objects.requireNonNullElse(volume.guest(), "-"))
                             .put("health", volume.health().toString());
                     IoRates io = volume.io();
-                    if (io != null) {
-                        fill(row, "read", io.readIops(), io.readBytesPerSecond(), io.readLatencyMs());
-                        fill(row, "write", io.writeIops(), io.writeBytesPerSecond(), io.writeLatencyMs());
-                    }
+                    fill(row, "read", io.readIops(), io.readBytesPerSecond(), io.readLatencyMs());
+                    fill(row, "write", io.writeIops(), io.writeBytesPerSecond(), io.writeLatencyMs());
                 });
         String table = AnswerTable.table(rows);
         return only == null ? (StatusText.totals(cluster) + "\n\n" + table).strip() : table;

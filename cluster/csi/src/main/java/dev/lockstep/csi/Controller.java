@@ -15,7 +15,6 @@ import io.grpc.Status;
 import java.io.IOException;
 import java.util.List;
 import java.util.Optional;
-import org.jspecify.annotations.Nullable;
 
 /// The controller service. Publishing a volume is the claim on it, which fences all other hosts.
 record Controller(MountHost host) {
@@ -97,14 +96,9 @@ record Controller(MountHost host) {
             if (volume.holder() != null && !Volumes.publishedNode(volume).equals(Optional.of(node))) {
                 throw rejection(Status.FAILED_PRECONDITION, Volumes.describeHolder(volume));
             }
-            var _ = host.call(ClaimCalls.CLAIM, new ClaimCalls.Claim(id, node, false, owner(volume)));
+            var _ = host.call(ClaimCalls.CLAIM, new ClaimCalls.Claim(id, node, false, ClaimOwner.ORCHESTRATOR));
             return Rpc.EMPTY;
         });
-    }
-
-    /// Returns null for a service of an earlier release, which would reject the argument.
-    private static @Nullable ClaimOwner owner(Inventory.Volume volume) {
-        return volume.admitted() == null ? null : ClaimOwner.ORCHESTRATOR;
     }
 
     /// The orchestrator has either unstaged the volume or given up on the node, so the release is forced.
@@ -115,7 +109,7 @@ record Controller(MountHost host) {
             String holder = volume.flatMap(Volumes::publishedNode).orElse(null);
             if (holder != null && List.of("", holder).contains(request.getNodeId())) {
                 var _ = host.call(
-                        ClaimCalls.RELEASE, new ClaimCalls.Release(id, holder, true, owner(volume.orElseThrow())));
+                        ClaimCalls.RELEASE, new ClaimCalls.Release(id, holder, true, ClaimOwner.ORCHESTRATOR));
             }
             return Rpc.EMPTY;
         });

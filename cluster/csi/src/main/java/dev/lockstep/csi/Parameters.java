@@ -89,7 +89,7 @@ record Parameters(@Nullable Integer replicas, long iops, long bytesPerSecond, St
 
     /// Returns the sum of the sizes of the volumes that could be created.
     long availableBytes(Inventory cluster) {
-        return capacity(cluster, Objects.requireNonNullElse(cluster.furtherBytes(), Map.of()), Parameters::totalBytes);
+        return capacity(cluster, cluster.furtherBytes(), Parameters::totalBytes);
     }
 
     /// A volume needs room for its writes now, and for all its replicas when the hosts that are away return.

@@ -126,8 +126,7 @@ record Provisioning(MountHost host, Snapshots snapshots) {
                                             ? ""
                                             : " on drives of the class " + parameters.driveClass()));
         }
-        // A service of an earlier release rejects the argument.
-        String driveClass = cluster.furtherBytes() == null ? null : parameters.driveClass();
+        String driveClass = parameters.driveClass();
         if (!request.hasVolumeContentSource()) {
             var _ = host.call(
                     VolumeCalls.CREATE, new VolumeCalls.Create(name, size, replicas, false, null, null, driveClass));

@@ -5,7 +5,6 @@ import com.fasterxml.jackson.annotation.JsonValue;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.ClusterSettings;
-import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.RebalanceSettings;
 import dev.lockstep.cluster.catalog.RebuildSettings;
 import dev.lockstep.cluster.catalog.ScrubSettings;
@@ -58,12 +57,9 @@ public final class ClusterCalls {
             @Argument("How many seconds the hosts must have been steady before replicas are rebalanced.") @Nullable
             Long rebalanceAfter) {}
 
-    /// The result of `cluster-set`. The service of an earlier release omits the settings that it lacks, or all.
+    /// The result of `cluster-set`.
     public record AllSettings(
-            @Nullable Long replaceAfterSeconds,
-            @Nullable Long rebuildBytesPerSecond,
-            @Nullable RebalanceSettings rebalance,
-            @Nullable ScrubSettings scrub) {
+            long replaceAfterSeconds, long rebuildBytesPerSecond, RebalanceSettings rebalance, ScrubSettings scrub) {
         /// The settings of a new cluster.
         public static final AllSettings DEFAULT = of(Catalog.EMPTY);
 
@@ -81,11 +77,11 @@ public final class ClusterCalls {
         public Settings toRequest() {
             return new Settings(
                     replaceAfterSeconds,
-                    scrub == null ? null : scrub.intervalSeconds(),
-                    scrub == null ? null : scrub.bytesPerSecond(),
+                    scrub.intervalSeconds(),
+                    scrub.bytesPerSecond(),
                     rebuildBytesPerSecond,
-                    rebalance == null ? null : rebalance.enabled(),
-                    rebalance == null ? null : rebalance.afterSeconds());
+                    rebalance.enabled(),
+                    rebalance.afterSeconds());
         }
     }
 
@@ -137,11 +133,10 @@ public final class ClusterCalls {
     public static final Call<Nothing, ClusterStatus> STATUS = Call.command(
             "cluster-status", "Returns the status of all hosts and volumes.", Nothing.class, ClusterStatus.class);
     public static final Call<EventQuery, EventList> EVENTS = Call.command(
-                    "cluster-events",
-                    "Returns the events of all hosts that respond. It works without etcd.",
-                    EventQuery.class,
-                    EventList.class)
-            .needs(Feature.EVENTS);
+            "cluster-events",
+            "Returns the events of all hosts that respond. It works without etcd.",
+            EventQuery.class,
+            EventList.class);
     public static final Call<Drain, Nothing> DRAIN =
             Call.command("cluster-drain", "Requests that a host gives up its primaries.", Drain.class, Nothing.class);
     public static final Call<Depart, Nothing> DEPART = Call.command(
@@ -185,14 +180,12 @@ public final class ClusterCalls {
             Recover.class,
             Recovery.class);
     public static final Call<Shutdown, Nothing> SHUTDOWN = Call.command(
-                    "cluster-shutdown",
-                    "Requests that all guests shut down, and stay off until the services have restarted.",
-                    Shutdown.class,
-                    Nothing.class)
-            .needs(Feature.GUEST_CONTROL);
-    public static final Call<Nothing, Nothing> CANCEL_SHUTDOWN = Call.command(
-                    "cluster-cancel-shutdown", "Withdraws `cluster-shutdown`.", Nothing.class, Nothing.class)
-            .needs(Feature.GUEST_CONTROL);
+            "cluster-shutdown",
+            "Requests that all guests shut down, and stay off until the services have restarted.",
+            Shutdown.class,
+            Nothing.class);
+    public static final Call<Nothing, Nothing> CANCEL_SHUTDOWN =
+            Call.command("cluster-cancel-shutdown", "Withdraws `cluster-shutdown`.", Nothing.class, Nothing.class);
     public static final Call<Nothing, Stopped> STOP = Call.command(
             "cluster-stop",
             "Stops the volumes and the services of all hosts, after `cluster-shutdown`. Returns, by host, `stopped`, `offline` or an error.",

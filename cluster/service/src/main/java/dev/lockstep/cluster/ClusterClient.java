@@ -39,7 +39,7 @@ public final class ClusterClient extends VolumeClient {
         try {
             Nothing _ = call(ScheduleCalls.DEFER, new ScheduleCalls.Defer(volumes, lasting));
         } catch (IOException _) {
-            // A service of an earlier release lacks the command, which costs only needless snapshots and backups.
+            // A failure costs only needless snapshots and backups.
         }
     }
 

@@ -1,6 +1,5 @@
 package dev.lockstep.cluster;
 
-import dev.lockstep.cluster.advice.Note;
 import dev.lockstep.cluster.catalog.DriveRecord;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.etcd.EtcdHealth;
@@ -12,9 +11,7 @@ import dev.lockstep.cluster.report.ProblemKind;
 import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.schedule.ScheduleStatus;
 import java.util.List;
-import java.util.Objects;
 import java.util.Optional;
-import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// The status of a cluster, as one host sees it. `RecordJson.tree` gives its JSON form.
@@ -25,7 +22,7 @@ import org.jspecify.annotations.Nullable;
 /// @param rebuildBytesPerSecond the rate at which each host sends rebuilds; null for no limit
 /// @param attention what an operator should look at, one message each; empty in a healthy cluster
 /// @param problems the same, grouped by cause and worst first, and the notices
-/// @param etcd null from a host of 0.2.0-beta3
+/// @param etcd the state of etcd; null if it has not been examined
 public record ClusterStatus(
         String id,
         String host,
@@ -40,15 +37,6 @@ public record ClusterStatus(
         List<String> attention,
         List<Problem> problems,
         @Nullable EtcdHealth etcd) {
-    public ClusterStatus {
-        // The service of an earlier release reports neither.
-        schedules = Objects.requireNonNullElse(schedules, List.of());
-        problems = Objects.requireNonNullElseGet(
-                problems,
-                () -> attention.stream()
-                        .map(it -> Problem.of(ProblemKind.OTHER, Note.ofText(it)))
-                        .toList());
-    }
 
     /// Whether an operator has to act, or to wait. Otherwise `cluster status` prints "Nothing needs attention".
     public boolean needsAttention() {
@@ -81,7 +69,7 @@ public record ClusterStatus(
 
     /// Returns the I/O rates of all volumes together.
     public IoRates io() {
-        return volumes.stream().flatMap(it -> Stream.ofNullable(it.io())).reduce(IoRates.IDLE, IoRates::plus);
+        return volumes.stream().map(VolumeStatus::io).reduce(IoRates.IDLE, IoRates::plus);
     }
 
     /// Returns the hosts without the witnesses.
@@ -104,9 +92,9 @@ public record ClusterStatus(
     /// @param poolBytes the size of the pool's drives; 0 if unknown
     /// @param repairedBlocks how many damaged blocks of 4 KiB have been repaired in its pool
     /// @param driveFailing whether so many were repaired recently that its drive needs attention
-    /// @param io the mean of the last 10 s, over its clients; null if it does not report that
+    /// @param io the mean of the last 10 s, over its clients; null if it does not respond
     /// @param absence null unless it is known to be down: it has no lease or no usable pool, or is isolated
-    /// @param drives its drives, which together are its pool; none for a witness, or a host up to 0.2.0-beta5
+    /// @param drives its drives, which together are its pool; none for a witness
     public record HostStatus(
             String name,
             String zone,
@@ -127,11 +115,7 @@ public record ClusterStatus(
             boolean driveFailing,
             @Nullable IoRates io,
             @Nullable Absence absence,
-            List<DriveStatus> drives) {
-        public HostStatus {
-            drives = Objects.requireNonNullElse(drives, List.of());
-        }
-    }
+            List<DriveStatus> drives) {}
 
     /// How long a host has been down, and what becomes of its replicas.
     ///

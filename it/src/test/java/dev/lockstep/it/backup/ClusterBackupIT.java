@@ -22,6 +22,7 @@ import dev.lockstep.cluster.guest.GuestCalls;
 import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.schedule.Schedule;
 import dev.lockstep.cluster.schedule.ScheduleCalls;
+import dev.lockstep.cluster.volume.VolumeCalls;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.it.Lockstep;
 import dev.lockstep.it.Peer;
@@ -92,12 +93,13 @@ class ClusterBackupIT {
                 backup(old, "alpha", "schedule set --all --every 300d --keep-last 5 " + repo)
                         .expectSuccess();
                 old.join(old.configure("delta", 0, "key", old.etcd.arbiterOptions()));
-                VolumeStatus created = old.on("alpha").create("vm1", 8L * MIB, 3, export -> {
-                    try (RemoteDevice disk = RemoteDevice.open(RemoteOptions.of(export))) {
-                        disk.write(0, TestSnapshots.content(1), Set.of());
-                        disk.flush();
-                    }
-                });
+                VolumeStatus created = old.on("alpha")
+                        .create(new VolumeCalls.Demand("vm1", 0, 8L * MIB, 3), null, export -> {
+                            try (RemoteDevice disk = RemoteDevice.open(RemoteOptions.of(export))) {
+                                disk.write(0, TestSnapshots.content(1), Set.of());
+                                disk.flush();
+                            }
+                        });
                 await().atMost(TIMEOUT)
                         .until(() -> Repository.exists(vm1) && increments(vm1).size() == 1);
                 await().atMost(TIMEOUT)

@@ -329,7 +329,7 @@ class SiteRestoreIT {
             assertFails(run(fresh, RESTORE + " --cancel"), "has no record");
 
             // A new volume does not inherit the record of a restored one with its name.
-            alpha.client().delete("good");
+            alpha.client().delete("good", false);
             create(fresh, "good", 5);
             Files.write(image, intact);
             String rest = RESTORE + " --exclude volumes/no-manifest --exclude volumes/taken";

@@ -48,7 +48,7 @@ class ClusterEventsIT {
                     .findFirst()
                     .orElseThrow();
             repair(cluster, created, spare);
-            assertRejected("vm0", () -> cluster.on(spare).delete("vm0"));
+            assertRejected("vm0", () -> cluster.on(spare).delete("vm0", false));
             TestCluster.setReplaceAfter(cluster.on(lost), Duration.ofSeconds(1));
             awaitStored(cluster, "cluster set");
 

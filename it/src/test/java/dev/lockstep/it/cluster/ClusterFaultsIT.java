@@ -17,6 +17,7 @@ import dev.lockstep.block.SoakOnly;
 import dev.lockstep.cluster.ClusterCalls;
 import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.service.ClusterService;
+import dev.lockstep.cluster.volume.VolumeCalls;
 import dev.lockstep.it.Peer;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.qmp.Json;
@@ -169,7 +170,7 @@ class ClusterFaultsIT {
                 assertWritten(disk, 1);
             }
             cluster.awaitAttention(other, "etcd is unavailable");
-            assertRejected("etcd is unavailable", () -> cluster.on(other).delete("vm1"));
+            assertRejected("etcd is unavailable", () -> cluster.on(other).delete("vm1", false));
 
             cluster.etcd.restart();
             cluster.awaitHealthy(other);
@@ -188,8 +189,11 @@ class ClusterFaultsIT {
         try (TestCluster cluster = TestCluster.withFastFailover(directory, "a", "b")) {
             Path snapshot = directory.resolve("snapshot");
             // The snapshot has the first volume as an unfinished import, and lacks the second.
-            VolumeStatus _ =
-                    cluster.on("a").create("vm1", SIZE, 2, _ -> cluster.etcd.control("snapshot save " + snapshot));
+            VolumeStatus _ = cluster.on("a")
+                    .create(
+                            new VolumeCalls.Demand("vm1", 0, SIZE, 2),
+                            null,
+                            _ -> cluster.etcd.control("snapshot save " + snapshot));
             VolumeStatus _ = cluster.on("a").create("vm2", SIZE, 2);
             assertFalse(cluster.on("b").recover(false).restored());
             try (RemoteDevice disk = cluster.open("b", "vm2")) {
@@ -201,7 +205,7 @@ class ClusterFaultsIT {
                 assertEquals(
                         new ClusterCalls.Recovery(true, 2, 2), cluster.on("b").recover(false));
                 VolumeStatus _ = cluster.on("a").create("vm3", SIZE, 2);
-                cluster.on("b").delete("vm3");
+                cluster.on("b").delete("vm3", false);
                 cluster.awaitHealthy("a");
             }
 
@@ -235,8 +239,11 @@ class ClusterFaultsIT {
             // Without capacity, b receives no replica.
             cluster.join(cluster.configure("b", 1, "key", cluster.etcd.arbiterOptions()));
             Path snapshot = directory.resolve("snapshot");
-            VolumeStatus _ =
-                    cluster.on("b").create("vm1", SIZE, 1, _ -> cluster.etcd.control("snapshot save " + snapshot));
+            VolumeStatus _ = cluster.on("b")
+                    .create(
+                            new VolumeCalls.Demand("vm1", 0, SIZE, 1),
+                            null,
+                            _ -> cluster.etcd.control("snapshot save " + snapshot));
             try (RemoteDevice disk = cluster.open("a", "vm1")) {
                 write(disk, 1);
             }

@@ -10,11 +10,6 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.NeedsPeers;
-import dev.lockstep.block.Ports;
-import dev.lockstep.cluster.catalog.CatalogEdit;
-import dev.lockstep.cluster.catalog.CatalogStore;
-import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.service.ClusterService;
 import dev.lockstep.colo.arbiter.ArbiterOptions;
@@ -30,7 +25,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import tools.jackson.databind.node.ObjectNode;
 
-/// Hosts that meet another volume with the same name, or a catalog of a later release.
+/// Hosts that meet another volume with the same name, a host that is too old, or a catalog of a later release.
 @NeedsPeers
 class ClusterIdentityIT {
     private static final Duration TIMEOUT = Duration.ofMinutes(1);
@@ -59,14 +54,7 @@ class ClusterIdentityIT {
             cluster.join(cluster.configure("c", 0, "key", cluster.etcd.arbiterOptions()));
             link.cut();
             cluster.endLease("a");
-            cluster.on("b").delete("vm1");
-            // A host that has published no version runs the previous release.
-            CatalogStore store = cluster.service("b").store();
-            HostRecord older = new HostRecord(
-                    "old", "", "127.0.0.1:" + Ports.free(), "127.0.0.1:" + Ports.free(), 0, HostRecord.Mode.DRAINED);
-            ClusterView _ = store.update(_ -> new CatalogEdit().put(older));
-            assertRejected("needs a newer release on old", () -> cluster.on("b").create("vm1", SIZE, 2));
-            ClusterView _ = store.update(_ -> new CatalogEdit().delete("hosts/old"));
+            cluster.on("b").delete("vm1", false);
             VolumeStatus created = cluster.on("b").create("vm1", SIZE, 2);
             try (RemoteDevice disk = cluster.open("c", "vm1")) {
                 write(disk, 1);
@@ -108,6 +96,21 @@ class ClusterIdentityIT {
     }
 
     @Test
+    void a_host_that_is_too_old_prevents_changes_and_starts() throws Exception {
+        try (TestCluster cluster = TestCluster.withFastFailover(directory, "a")) {
+            String key = "lockstep/cluster/online/old";
+            String _ = cluster.etcd.control("put %s {\"freeBytes\":0,\"failedVolumes\":[]}".formatted(key));
+            assertRejected(
+                    "old runs a release that is too old", () -> cluster.on("a").create("vm1", SIZE, 1));
+            cluster.stop("a");
+            assertRejected("Upgrade all hosts to 0.2.0-beta8 first", () -> cluster.start("a"));
+            String _ = cluster.etcd.control("del " + key);
+            cluster.start("a").awaitRegistered(TIMEOUT);
+            VolumeStatus _ = cluster.on("a").create("vm1", SIZE, 1);
+        }
+    }
+
+    @Test
     void unknown_fields_survive_and_a_newer_format_is_rejected() throws Exception {
         try (TestCluster cluster = TestCluster.withFastFailover(directory, "a")) {
             VolumeStatus _ = cluster.on("a").create("vm1", SIZE, 1);
@@ -133,7 +136,7 @@ class ClusterIdentityIT {
             String _ = cluster.etcd.control("put lockstep/cluster/catalog/format 99");
             cluster.awaitAttention("a", "catalog has format 99");
             assertRejected(
-                    "upgrade Lockstep on this host", () -> cluster.on("a").delete("vm1"));
+                    "upgrade Lockstep on this host", () -> cluster.on("a").delete("vm1", false));
             cluster.stop("a");
             ClusterService restarted = cluster.start("a");
             cluster.awaitAttention("a", "catalog has format 99");

@@ -60,7 +60,7 @@ class ClusterNamesIT {
             var _ = there.create(SNAPSHOT);
             there.fill(VOLUME, 3);
 
-            VolumeStatus _ = there.client().move(VOLUME, Objects.requireNonNull(created.primary()), spare);
+            VolumeStatus _ = there.client().move(VOLUME, Objects.requireNonNull(created.primary()), spare, null);
             VolumeStatus moved = cluster.awaitVolume(spare, VOLUME, VolumeStatus::settled);
             cluster.awaitStored(VOLUME, members(moved));
             String primary = Objects.requireNonNull(moved.primary());
@@ -71,7 +71,8 @@ class ClusterNamesIT {
             cluster.awaitHealthy(survivor);
 
             TestSnapshots client = TestSnapshots.on(cluster, survivor);
-            var _ = client.client().call(VolumeCalls.CLONE, new VolumeCalls.CloneVolume(CLONE, SNAPSHOT, null, null));
+            var _ = client.client()
+                    .call(VolumeCalls.CLONE, new VolumeCalls.CloneVolume(CLONE, SNAPSHOT, null, null, null));
             client.assertFilled(CLONE, 1, 2);
 
             String repo = "--repo " + directory.resolve("backups");

@@ -45,7 +45,7 @@ public record TestSnapshots(ClusterClient client, Address export) {
     }
 
     public void revert(String name) throws IOException, InterruptedException {
-        var _ = client.call(SnapshotCalls.REVERT, new SnapshotCalls.Revert(name, false, false));
+        var _ = client.call(SnapshotCalls.REVERT, new SnapshotCalls.Revert(name, false, false, null));
     }
 
     /// Waits until exactly these hosts have each snapshot of a volume.

@@ -36,7 +36,7 @@ final class ContractRunner {
     public static void main(String[] arguments) throws Exception {
         List<Cell> cells = select();
         boolean passed = !cells.isEmpty();
-        try (MemoryEtcd etcd = new MemoryEtcd();
+        try (MemoryEtcd etcd = new MemoryEtcd(null);
                 ExecutorService threads = Executors.newFixedThreadPool(12)) {
             List<Future<Boolean>> results = new ArrayList<>();
             for (List<Cell> row : cells.stream()

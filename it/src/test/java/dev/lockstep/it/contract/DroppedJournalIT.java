@@ -36,7 +36,7 @@ class DroppedJournalIT {
         byte[] old = BlockDeviceContract.randomBytes(random, 4 * BLOCK);
         byte[] later = BlockDeviceContract.randomBytes(random, BLOCK);
         Cell cell = olderFiles(Part.JOURNAL, role);
-        try (MemoryEtcd etcd = new MemoryEtcd();
+        try (MemoryEtcd etcd = new MemoryEtcd(null);
                 Nodes nodes = new Nodes(cell, drives.resolve("volume"), new NoLimits(), etcd.arbiterOptions());
                 Injury journal = new Injury(cell, nodes, random);
                 Injury checksums = new Injury(olderFiles(Part.CHECKSUMS, role), nodes, random)) {

@@ -8,10 +8,6 @@ import dev.lockstep.cluster.guest.libvirt.Libvirt;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.it.Lockstep;
 import java.io.IOException;
-import java.net.UnixDomainSocketAddress;
-import java.nio.channels.Channels;
-import java.nio.channels.SocketChannel;
-import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 
@@ -59,15 +55,6 @@ public final class ScriptedHelper implements AutoCloseable {
     public void write(String file, String text) throws IOException {
         Files.createDirectories(directory.resolve(file).resolveSibling(""));
         Files.writeString(directory.resolve(file), text);
-    }
-
-    /// Returns the whole reply to a request.
-    public String call(String request) throws IOException {
-        try (SocketChannel channel = SocketChannel.open(UnixDomainSocketAddress.of(directory.resolve("socket")))) {
-            channel.write(StandardCharsets.UTF_8.encode(request + "\n"));
-            return Channels.newReader(channel.shutdownOutput(), StandardCharsets.UTF_8)
-                    .readAllAsString();
-        }
     }
 
     @Override

@@ -68,7 +68,7 @@ class MemberNodesIT {
             store = etcd;
             arbiter = etcd.arbiterOptions();
         } else {
-            MemoryEtcd etcd = new MemoryEtcd();
+            MemoryEtcd etcd = new MemoryEtcd(null);
             store = etcd;
             arbiter = etcd.arbiterOptions();
         }

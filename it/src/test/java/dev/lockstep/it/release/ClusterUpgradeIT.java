@@ -9,7 +9,6 @@ import dev.lockstep.block.BlockDeviceContract;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Ports;
 import dev.lockstep.block.Seeds;
-import dev.lockstep.block.SoakSource;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.cluster.pool.DirectoryPool;
 import dev.lockstep.it.Etcd;
@@ -38,12 +37,11 @@ import java.util.TreeMap;
 import java.util.concurrent.TimeUnit;
 import java.util.function.Predicate;
 import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.extension.RegisterExtension;
 import org.junit.jupiter.api.extension.TestExecutionExceptionHandler;
 import org.junit.jupiter.api.io.TempDir;
-import org.junit.jupiter.params.ParameterizedTest;
-import org.junit.jupiter.params.provider.CsvSource;
 import tools.jackson.databind.JsonNode;
 
 /// Upgrades a cluster of the previous release as the guide describes, under a guest that must see no failure.
@@ -74,13 +72,10 @@ class ClusterUpgradeIT {
         services.values().forEach(Lockstep::close);
     }
 
-    /// @param format the newest catalog format that the release supports
-    @ParameterizedTest
-    @CsvSource(Releases.PREVIOUS + ", 4")
-    @SoakSource({"ab7866c3, 1", "8b517ea5, 2", "754cf931, 3", "e1af6ed4, 4", "03526086, 4"})
+    @Test
     @Timeout(value = 15, unit = TimeUnit.MINUTES)
-    void a_rolling_upgrade_fails_and_loses_no_write(String release, int format) throws Exception {
-        Path released = Releases.launcher(release);
+    void a_rolling_upgrade_fails_and_loses_no_write() throws Exception {
+        Path released = Releases.launcher(Releases.PREVIOUS);
         try (Etcd etcd = new Etcd(directory)) {
             for (String host : HOSTS) {
                 configure(host, etcd);
@@ -115,16 +110,14 @@ class ClusterUpgradeIT {
                 for (String reader : HOSTS) {
                     verify(read(reader, "vm1"));
                 }
-                checkMixed(host, format);
-                if (host.equals("a") && format > 1) {
+                checkMixed(host);
+                if (host.equals("a")) {
                     writeDuringDowngrade(released);
                 }
             }
-            if (format >= 3) {
-                // No missing checksum makes the cluster read the block.
-                assertEquals(ByteBuffer.wrap(Arrays.copyOf(data, SIZE)), read(rotten, "vm8"));
-                scrub("vm8");
-            }
+            // No missing checksum makes the cluster read the block.
+            assertEquals(ByteBuffer.wrap(Arrays.copyOf(data, SIZE)), read(rotten, "vm8"));
+            scrub("vm8");
             checkChecksums(rotten, image);
             for (String host : HOSTS) {
                 verify(ByteBuffer.wrap(
@@ -146,8 +139,7 @@ class ClusterUpgradeIT {
         return Path.of("%s@%s/disk.raw".formatted(volume, id));
     }
 
-    /// Damages `vm8` on an upgraded secondary, and returns that host. Before format 3, the block has no checksum yet.
-    /// The resync of the last host would then copy rot of the primary, and leave the choice to the operator.
+    /// Damages `vm8` on an upgraded secondary, and returns that host.
     private String damageSecondary(Path image) throws IOException {
         boolean isPrimary = execute("c", "cluster-status", "{}")
                 .path("volumes")
@@ -233,32 +225,16 @@ class ClusterUpgradeIT {
         awaitHealthy();
     }
 
-    /// Checks the versions, and runs commands that pass between the releases.
-    private void checkMixed(String lastUpgraded, int releasedFormat) throws IOException {
-        List<Integer> formats = HOSTS.stream()
-                .map(it -> it.compareTo(lastUpgraded) <= 0 ? FORMAT : releasedFormat)
-                .toList();
-        awaitStatus(
-                "a",
-                it -> it.path("hosts")
-                        .valueStream()
-                        .map(host -> host.path("format").asInt())
-                        .toList()
-                        .equals(formats));
+    /// Runs commands that pass between the releases.
+    private void checkMixed(String lastUpgraded) throws IOException {
         if (!lastUpgraded.equals("c")) {
             String coordinator = lastUpgraded.equals("a") ? "a" : "c";
             JsonNode created = execute(coordinator, "volume-create", "{\"name\": \"vm2\", \"size\": 4096}");
             assertEquals("healthy", created.path("health").asString(), created::toString);
             JsonNode _ = execute(coordinator, "volume-verify", "{\"name\": \"vm1\", \"offset\": 0}");
             JsonNode _ = execute(coordinator, "volume-delete", "{\"name\": \"vm2\"}");
-            if (releasedFormat == 1) {
-                checkRefusals();
-            } else {
-                checkSnapshotAndClone(coordinator);
-            }
-            if (releasedFormat >= 3) {
-                checkClaim(coordinator, coordinator.equals("a") ? "c" : "a");
-            }
+            checkSnapshotAndClone(coordinator);
+            checkClaim(coordinator, coordinator.equals("a") ? "c" : "a");
         }
     }
 
@@ -287,19 +263,6 @@ class ClusterUpgradeIT {
         }
         JsonNode _ = execute(coordinator, "volume-delete", "{\"name\": \"copy\"}");
         JsonNode _ = execute(coordinator, "snapshot-delete", "{\"name\": \"vm1@x\"}");
-    }
-
-    private void checkRefusals() {
-        try (Monitor monitor = new Monitor("unix:" + directory.resolve("a.mon"))) {
-            String refusal = monitor.attempt("snapshot-create", "{\"names\": [\"vm1@x\"]}")
-                    .toString();
-            assertTrue(refusal.matches(".*needs a newer release on (b, )?c;.*"), refusal);
-            refusal = monitor.attempt("volume-create", "{\"name\": \"1st\", \"size\": 4096}")
-                    .toString();
-            assertTrue(refusal.matches(".*such a name needs a newer release on (b, )?c;.*"), refusal);
-            refusal = monitor.attempt("cluster-rotate-key", "{}").toString();
-            assertTrue(refusal.matches(".*cannot rotate the key: .*needs a newer release on (b, )?c;.*"), refusal);
-        }
     }
 
     private void configure(String host, Etcd etcd) throws IOException {

@@ -29,11 +29,11 @@ import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// A package replaces the root helper under a running service. This service and the literal requests of 0.2.0-beta5
-/// therefore have the same effects with the helper of either release.
+/// A package replaces the root helper under a running service. This service therefore has the same effects with the
+/// helper of either release.
 @NeedsPeers
 @ParameterizedClass
-@ValueSource(strings = {ScriptedHelper.CURRENT, Releases.PREVIOUS, "754cf931"})
+@ValueSource(strings = {ScriptedHelper.CURRENT, Releases.PREVIOUS})
 class HelperUpgradeIT {
     private static final String UUID = "11111111-2222-3333-4444-555555555555";
     private static final String RECORD = "var/lib/lockstep-guests/" + UUID + ".stored";
@@ -92,26 +92,24 @@ class HelperUpgradeIT {
 
     @ParameterizedTest
     @CsvSource({
-        "paused (user), '', SUSPENDED, paused (user)",
-        "paused (user), gate, IO_ERROR, paused (I/O error)",
-        "paused (I/O error), vdb: no space, NO_SPACE, paused (no space)",
-        "shut off (shutdown), '', SHUT_DOWN, shut off (shutdown)",
-        "shut off (shutdown), terminating on signal 15 from pid 77, SHUT_DOWN, shut off (shutdown)",
-        "shut off (shutdown), terminating on signal 15 from pid 7 (libvirtd), SHUT_DOWN, shut off (shutdown)",
-        "shut off (shutdown), terminating on signal 15 from pid 7 (bash), TERMINATED, shut off (signal)"
+        "paused (user), '', SUSPENDED",
+        "paused (user), gate, IO_ERROR",
+        "paused (I/O error), vdb: no space, NO_SPACE",
+        "shut off (shutdown), '', SHUT_DOWN",
+        "shut off (shutdown), terminating on signal 15 from pid 77, SHUT_DOWN",
+        "shut off (shutdown), terminating on signal 15 from pid 7 (libvirtd), SHUT_DOWN",
+        "shut off (shutdown), terminating on signal 15 from pid 7 (bash), TERMINATED"
     })
-    void a_state_has_one_meaning(String state, String details, Instance instance, String reply) throws IOException {
+    void a_state_has_one_meaning(String state, String details, Instance instance) throws IOException {
         helper.write("state", state);
         helper.write(details.equals("gate") ? "run/lockstep-tpm/" + UUID + ".paused" : "details", details);
         helper.write("var/log/libvirt/qemu/vm1.log", details);
         helper.write("run/libvirtd.pid", "77");
         assertEquals(instance, libvirt.state(UUID));
-        assertEquals("ok\n" + reply + "\n", helper.call("state " + UUID));
         if (instance.isPaused()) {
             Map<String, Instance> active = new HashMap<>();
             assertThrows(IOException.class, () -> libvirt.watch(active::putAll));
             assertEquals(Map.of(UUID, instance), active);
-            assertTrue(helper.call("watch").endsWith(";%s %s\n".formatted(UUID, reply)));
         }
     }
 
@@ -121,9 +119,6 @@ class HelperUpgradeIT {
         helper.write("metadata", metadata);
         createDomain();
         DomainRemoval.discard(libvirt, UUID);
-        assertChanges("destroy", "managedsave-remove", UNDEFINE + option);
-        createDomain();
-        assertEquals("ok\n\n", helper.call("discard " + UUID));
         assertChanges("destroy", "managedsave-remove", UNDEFINE + option);
     }
 
@@ -146,22 +141,17 @@ class HelperUpgradeIT {
         helper.write("blockresize.error", "");
         NbdDisk.find(libvirt, UUID, "data").orElseThrow().grow(libvirt, UUID, 4096);
         assertChanges(read, "blockresize vdb 4096B");
-        helper.write("blockresize.error", "");
-        assertEquals("ok\n\n", helper.call("resize " + UUID + "\ndata 4096"));
-        assertChanges(read, "blockresize vdb 4096B");
     }
 
     @Test
     void a_host_reports_why_it_cannot_start_a_guest() throws IOException {
         assertEquals(
                 Map.of("network wan", "network wan"), UnmetNeeds.find(libvirt, Set.of("network lan", "network wan")));
-        assertEquals("ok\nnetwork wan\n", helper.call("missing\nnetwork lan\nnetwork wan\nCPUs 1"));
 
         String xml = "<domain><name>vm1</name><uuid>%s</uuid></domain>".formatted(UUID);
         assertEquals("", DryRuns.rejection(libvirt, xml));
         assertTrue(DryRuns.rejection(libvirt, xml.replace('5', '6')).startsWith("another domain has its name"));
         helper.write("domxml-to-native.error", "error: unsupported\n");
         assertEquals("unsupported", DryRuns.rejection(libvirt, xml));
-        assertEquals("ok\nunsupported\n", helper.call("dry-run " + UUID + "\nvm1\n" + xml));
     }
 }

@@ -84,7 +84,7 @@ class ReleasedClusterIT {
     }
 
     @Test
-    void a_cluster_of_format_1_starts_and_has_no_later_feature_until_every_host_is_upgraded() throws Exception {
+    void a_cluster_of_format_1_is_migrated_before_its_last_host_starts() throws Exception {
         Releases.unpack("ab7866c3", "cluster", directory);
         try (Etcd etcd = new Etcd(directory)) {
             restoreEtcd(etcd, 2);
@@ -92,18 +92,15 @@ class ReleasedClusterIT {
             start("bravo", etcd);
             awaitStatus(it -> it.at("/hosts/0/leased").asBoolean()
                     && it.at("/hosts/1/leased").asBoolean());
-            assertNeedsUpgrade("snapshot-create", "{'names': ['vm1@x']}");
-            assertNeedsUpgrade("volume-create", "{'name': '1st', 'size': 4096}");
-            assertNeedsUpgrade("cluster-rotate-key", "{}");
-            start("charlie", etcd);
-            awaitStatus(it -> it.path("attention").isEmpty());
-            assertFirstVolumes();
             // A host that is in the catalog takes its lease and raises the format independently.
             await().atMost(LIMIT)
                     .untilAsserted(() -> assertEquals(
                             Integer.toString(HostVersion.CURRENT.format()),
                             etcd.control("get --print-value-only lockstep/cluster/catalog/format")
                                     .strip()));
+            start("charlie", etcd);
+            awaitStatus(it -> it.path("attention").isEmpty());
+            assertFirstVolumes();
         }
     }
 
@@ -197,10 +194,6 @@ class ReleasedClusterIT {
         awaitStatus(it -> it.path("volumes").size() == volumes);
         servers.pop().close();
         etcd.putAll(Json.parse(Files.readString(directory.resolve("etcd.json"))).path("kvs"));
-    }
-
-    private void assertNeedsUpgrade(String command, String arguments) {
-        assertRejected(command, arguments, "needs a newer release on charlie;");
     }
 
     private void assertRejected(String command, String arguments, String cause) {

@@ -47,16 +47,18 @@ class ClusterClonesIT {
             assertRejected(
                     "has no snapshot",
                     () -> alpha.client()
-                            .call(VolumeCalls.CLONE, new VolumeCalls.CloneVolume("vm1", "base@no", null, null)));
+                            .call(VolumeCalls.CLONE, new VolumeCalls.CloneVolume("vm1", "base@no", null, null, null)));
             assertRejected(
                     "larger SIZE",
                     () -> alpha.client()
                             .call(
                                     VolumeCalls.CLONE,
-                                    new VolumeCalls.CloneVolume("vm1", "base@gold", (long) MIB, null)));
+                                    new VolumeCalls.CloneVolume("vm1", "base@gold", (long) MIB, null, null)));
 
             var _ = alpha.client()
-                    .call(VolumeCalls.CLONE, new VolumeCalls.CloneVolume("vm1", "base@gold", LARGE_BYTES + MIB, 3L));
+                    .call(
+                            VolumeCalls.CLONE,
+                            new VolumeCalls.CloneVolume("vm1", "base@gold", LARGE_BYTES + MIB, 3L, null));
             TestSnapshots bravo = TestSnapshots.on(cluster, "bravo");
             bravo.fill("vm1", 4);
             bravo.assertFilled("vm1", 4, 2, 3, 0);
@@ -95,7 +97,8 @@ class ClusterClonesIT {
             cluster.stop("delta");
 
             TestSnapshots alpha = TestSnapshots.on(cluster, "alpha");
-            var _ = alpha.client().call(VolumeCalls.CLONE, new VolumeCalls.CloneVolume("vm1", "base@gold", null, 3L));
+            var _ = alpha.client()
+                    .call(VolumeCalls.CLONE, new VolumeCalls.CloneVolume("vm1", "base@gold", null, 3L, null));
             VolumeStatus clone = alpha.client().volume("vm1");
             alpha.fill("vm1", 5);
             var _ = alpha.create("vm1@early");

@@ -95,11 +95,11 @@ class ClusterHistoryIT {
 
         List<String> others = new ArrayList<>(HOSTS);
         others.removeAll(List.of(first, second));
-        var _ = cluster.on(first).move("moved", first, others.get(0));
+        var _ = cluster.on(first).move("moved", first, others.get(0), null);
         cluster.awaitStored("moved", Set.of(second, others.get(0)));
         on(first).fill("moved", 4, 4, 4, 4);
         cluster.awaitVolume(first, "moved", VolumeStatus::settled);
-        var _ = cluster.on(first).move("moved", second, others.get(1));
+        var _ = cluster.on(first).move("moved", second, others.get(1), null);
         cluster.awaitStored("moved", Set.copyOf(others));
 
         on(first).awaitHolders("moved", others.toArray(String[]::new));
@@ -287,7 +287,8 @@ class ClusterHistoryIT {
         Rot.flip(home(secondaries(volume).getFirst(), volume).resolve("disk.raw"), MIB);
         on("a").fill("holed", 2, 2, 2);
         cluster.awaitAttention("a", "some blocks of holed@one are lost");
-        var _ = cluster.on("a").call(VolumeCalls.CLONE, new VolumeCalls.CloneVolume("copy", "holed@one", null, null));
+        var _ = cluster.on("a")
+                .call(VolumeCalls.CLONE, new VolumeCalls.CloneVolume("copy", "holed@one", null, null, null));
         for (String export : List.of("holed@one", "copy")) {
             try (RemoteDevice disk = on("a").open(export)) {
                 assertThrows(IOException.class, () -> disk.read(2 * MIB, ByteBuffer.allocate(8192)));

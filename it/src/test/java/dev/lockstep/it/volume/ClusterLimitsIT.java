@@ -47,7 +47,7 @@ class ClusterLimitsIT {
             limitClients(cluster, host, lost);
             limitRebuilds(cluster, host, lost);
 
-            cluster.on(host).delete("vm1");
+            cluster.on(host).delete("vm1", false);
             assertEquals(
                     Map.of(), cluster.service(host).store().view().catalog().entries("volume-settings/"));
         }
@@ -102,7 +102,7 @@ class ClusterLimitsIT {
         VolumeStatus _ = TestCluster.setReplicas(client, "vm2", 2);
         VolumeStatus _ = cluster.awaitVolume(host, "vm2", it -> it.health() == VolumeStatus.Health.REBUILDING);
 
-        var _ = client.call(VolumeCalls.CLONE, new VolumeCalls.CloneVolume("vm3", "vm2@full", null, 1L));
+        var _ = client.call(VolumeCalls.CLONE, new VolumeCalls.CloneVolume("vm3", "vm2@full", null, 1L, null));
         var _ = cluster.start(returning);
         VolumeStatus _ = cluster.awaitVolume(host, "vm1", it -> it.health() == VolumeStatus.Health.REBUILDING);
         await().atMost(TestSnapshots.TIMEOUT)

@@ -84,7 +84,7 @@ class ClusterLocalityIT {
                 write(idle, 8);
                 assertWritten(idle, 7, 8);
 
-                VolumeStatus _ = cluster.on("a").move("fenced", guest, null);
+                VolumeStatus _ = cluster.on("a").move("fenced", guest, null, null);
                 ClusterView view = cluster.service("a").store().view();
                 assertEquals(
                         guest,

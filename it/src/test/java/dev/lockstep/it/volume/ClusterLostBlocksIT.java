@@ -174,7 +174,7 @@ class ClusterLostBlocksIT {
                     "volume restore-blocks cd.iso --from " + Files.write(directory.resolve("cd.iso"), new byte[BLOCK]));
             assertEquals(sha256, MediaVolumes.digest(disk));
         }
-        cluster.on("a").delete("cd.iso");
+        cluster.on("a").delete("cd.iso", false);
     }
 
     /// Runs the commands as the status prints them.
@@ -228,7 +228,7 @@ class ClusterLostBlocksIT {
 
     private static void moveWithLostBlock(TestCluster cluster) throws Exception {
         String from = Objects.requireNonNull(cluster.on("a").volume("vm1").primary());
-        VolumeStatus _ = cluster.on("a").move("vm1", from, null);
+        VolumeStatus _ = cluster.on("a").move("vm1", from, null, null);
         cluster.awaitStored("vm1", TestCluster.members(cluster.awaitVolume("a", "vm1", VolumeStatus::settled)));
     }
 

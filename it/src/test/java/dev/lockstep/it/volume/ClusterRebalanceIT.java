@@ -95,7 +95,7 @@ class ClusterRebalanceIT {
                             .contains("b"))
                     .findFirst()
                     .orElseThrow();
-            VolumeStatus _ = a.client().move(kept, "c", "b");
+            VolumeStatus _ = a.client().move(kept, "c", "b", null);
             cluster.awaitStored(kept, Set.of("a", "b"));
             Files.write(cluster.pool("b").resolve("other"), new byte[100 * MIB]);
             await().atMost(TIMEOUT)

@@ -108,7 +108,7 @@ class ClusterScrubIT {
             assertFalse(undecided.settled());
             assertRejected(
                     "--prefer HOST",
-                    () -> cluster.on("b").move("two", secondaries(two).getFirst(), null));
+                    () -> cluster.on("b").move("two", secondaries(two).getFirst(), null, null));
             String good = secondaries(two).getFirst();
             assertFalse(VerifyPass.run(cluster.on("a"), "two", true).getFirst().majority());
             assertStored(cluster, good, two, 1, 2);
@@ -130,8 +130,8 @@ class ClusterScrubIT {
             assertEquals(List.of(), settled.notes());
             assertStored(cluster, Objects.requireNonNull(two.primary()), two, 1, 2);
 
-            cluster.on("a").delete("two");
-            cluster.on("a").delete("three");
+            cluster.on("a").delete("two", false);
+            cluster.on("a").delete("three", false);
             await().atMost(Duration.ofSeconds(90))
                     .until(() -> cluster.service("a").store().view().scrubs().isEmpty());
         }

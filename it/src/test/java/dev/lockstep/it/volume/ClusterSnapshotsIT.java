@@ -120,7 +120,7 @@ class ClusterSnapshotsIT {
         assertRejected("the volume vm2 has no snapshot 'two'", () -> on("b").delete("vm2@two"));
         assertRejected("the volume vm2 has no snapshot 'two'", () -> on("b").revert("vm2@two"));
         assertRejected(
-                "would destroy vm2@one; pass --snapshots", () -> cluster.on("c").delete("vm2"));
+                "would destroy vm2@one; pass --snapshots", () -> cluster.on("c").delete("vm2", false));
 
         try (RemoteDevice _ = on("c").open("vm2@one")) {
             assertRejected("vm2@one has clients on c", () -> on("b").delete("vm2@one"));

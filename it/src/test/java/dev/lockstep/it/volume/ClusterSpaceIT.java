@@ -212,12 +212,12 @@ class ClusterSpaceIT {
                 .until(() -> cluster.on(to).status().hosts().stream()
                         .anyMatch(it -> it.name().equals(to) && it.freeBytes() <= 17 * MIB));
 
-        assertRejected("has room for 1", () -> cluster.on(to).move("vm1", from, to));
-        cluster.on(to).delete("vm1");
+        assertRejected("has room for 1", () -> cluster.on(to).move("vm1", from, to, null));
+        cluster.on(to).delete("vm1", false);
         cluster.awaitStored("vm1", Set.of());
         assertRejected(
                 "its pool has no space",
-                () -> cluster.on(to).create("vm2", VOLUME_BYTES, 3, export -> {
+                () -> cluster.on(to).create(new VolumeCalls.Demand("vm2", 0, VOLUME_BYTES, 3), null, export -> {
                     try (RemoteDevice disk = RemoteDevice.open(RemoteOptions.of(export))) {
                         fill(disk, 0, 20);
                     }

@@ -80,7 +80,7 @@ class ClusterVhostUserIT {
                         .until(() -> guest.run("cat /sys/block/vda/size").equals("32768"));
                 guest.run("dd if=data of=/dev/vda bs=1M seek=15 oflag=direct");
                 assertRejected(
-                        "has clients on " + first, () -> cluster.on(second).delete("vm1"));
+                        "has clients on " + first, () -> cluster.on(second).delete("vm1", false));
 
                 guest.migrateTo(socket(cluster, second));
                 guest.run(COMPARE);
@@ -90,7 +90,7 @@ class ClusterVhostUserIT {
                 assertFalse(guest.succeeds(WRITE));
                 guest.run(COMPARE);
             }
-            cluster.on(first).delete("vm1");
+            cluster.on(first).delete("vm1", false);
             assertTrue(HOSTS.stream().noneMatch(host -> Files.exists(socket(cluster, host))));
             assertSharedLikeTheNbdSocket(nbdSocket(cluster, first));
         }

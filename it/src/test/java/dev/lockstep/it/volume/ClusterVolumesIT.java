@@ -105,7 +105,7 @@ class ClusterVolumesIT {
             write(disk, 1);
             assertRejected(
                     "it has clients on " + outside(created),
-                    () -> cluster.on("a").delete("plain"));
+                    () -> cluster.on("a").delete("plain", false));
         }
         for (String host : HOSTS) {
             try (RemoteDevice disk = cluster.open(host, "plain")) {
@@ -118,7 +118,7 @@ class ClusterVolumesIT {
                         .differing()
                         .size());
 
-        cluster.on("a").delete("plain");
+        cluster.on("a").delete("plain", false);
         assertEquals(Set.of(), cluster.stored("plain"));
         assertRejected("there is no volume 'plain'", () -> cluster.on("c").volume("plain"));
 
@@ -140,7 +140,7 @@ class ClusterVolumesIT {
             String to = outside(cluster.awaitVolume("a", "moving", VolumeStatus::settled));
             write(disk, 2);
 
-            VolumeStatus _ = client.move("moving", first, to);
+            VolumeStatus _ = client.move("moving", first, to, null);
             Set<String> moved = members(cluster.awaitVolume("a", "moving", VolumeStatus::settled));
             assertTrue(moved.contains(to) && !moved.contains(first), moved::toString);
             cluster.awaitStored("moving", moved);
@@ -170,7 +170,7 @@ class ClusterVolumesIT {
         ClusterClient client = cluster.on("c");
         for (String name : List.of("", "../x", "a/b", "-rf", "a b", "a\nb", "<b>", "é", "x".repeat(64))) {
             assertRejected("must be 1 to 63 letters", () -> client.create(name, SIZE, 2));
-            assertRejected("there is no volume", () -> client.delete(name));
+            assertRejected("there is no volume", () -> client.delete(name, false));
             assertRejected("there is no host", () -> client.drain(name, false, false));
         }
         assertRejected("it needs 5 hosts", () -> client.create("bad", SIZE, 5));
@@ -215,18 +215,19 @@ class ClusterVolumesIT {
         try (ClusterClient client = ClusterClient.connect(control, PairTls.NONE)) {
             assertRejected(
                     "unreadable",
-                    () -> client.create("imported", SIZE, 2, _ -> {
+                    () -> client.create(new VolumeCalls.Demand("imported", 0, SIZE, 2), null, _ -> {
                         throw new IOException("unreadable");
                     }));
             // The connection then ends, as when the command is killed.
-            var _ = client.call(VolumeCalls.CREATE, new VolumeCalls.Create("imported", SIZE, null, true));
+            var _ = client.call(
+                    VolumeCalls.CREATE, new VolumeCalls.Create("imported", SIZE, null, true, null, null, null));
         }
         await().atMost(Duration.ofMinutes(1))
                 .until(() ->
                         !cluster.service("b").store().view().catalog().volumes().containsKey("imported"));
         cluster.awaitStored("imported", Set.of());
         try (ClusterClient client = ClusterClient.connect(control, PairTls.NONE)) {
-            VolumeStatus _ = client.create("imported", SIZE, 2, export -> {
+            VolumeStatus _ = client.create(new VolumeCalls.Demand("imported", 0, SIZE, 2), null, export -> {
                 try (RemoteDevice disk = RemoteDevice.open(RemoteOptions.of(export))) {
                     write(disk, 7);
                 }
@@ -269,7 +270,7 @@ class ClusterVolumesIT {
             }
         }
         assertRejected("read-only", () -> cluster.on("a").resize(name, 2L * SIZE));
-        cluster.on("a").delete(name);
+        cluster.on("a").delete(name, false);
     }
 
     @Test
@@ -300,7 +301,7 @@ class ClusterVolumesIT {
         assertRejected(
                 "stop the pair first",
                 () -> cluster.on("c").call(VolumeCalls.ADOPT, new VolumeCalls.Adopt("twice", disks)));
-        cluster.on("c").delete("adopted");
+        cluster.on("c").delete("adopted", false);
         for (VolumeCalls.Disk disk : disks) {
             assertEquals(10, Files.readAllBytes(Path.of(disk.path()))[10 * 4096]);
         }

@@ -57,7 +57,7 @@ class SnapshotFaultsIT {
             there.fill("vm1", 1, 1);
             var _ = there.create("vm1@one");
             there.fill("vm1", 2);
-            ScheduleRequest everySecond = new ScheduleRequest(null, null, 1, 2, 0, 0, 0, 0, "UTC");
+            ScheduleRequest everySecond = new ScheduleRequest(null, null, 1, 2, 0, 0, 0, 0, "UTC", null);
             var _ = cluster.on(outsider)
                     .call(ScheduleCalls.SET_SNAPSHOTS, new ScheduleCalls.SetSnapshots(everySecond, false));
             var _ = cluster.on(outsider).create("later", SIZE, 3);
@@ -109,7 +109,7 @@ class SnapshotFaultsIT {
             SnapshotStatus one = on.create("vm1@one").getFirst();
             on.fill("vm1", 2);
 
-            var _ = cluster.on("a").move("vm1", first, second);
+            var _ = cluster.on("a").move("vm1", first, second, null);
             cluster.awaitStored("vm1", Set.of(second));
             on.assertFilled("vm1@one", 1, 1);
 

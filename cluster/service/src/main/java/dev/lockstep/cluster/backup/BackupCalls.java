@@ -1,7 +1,6 @@
 package dev.lockstep.cluster.backup;
 
 import dev.lockstep.cluster.call.Call;
-import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.schedule.ScheduleRequest;
 import dev.lockstep.cluster.schedule.ScheduleStatus;
 import dev.lockstep.control.command.Argument;
@@ -38,19 +37,7 @@ public final class BackupCalls {
             boolean takeOver,
 
             @Argument(value = "The bytes per second that each host copies and prunes; 0 for no limit.", otherwise = "0")
-            long rate) {
-        /// Describes a schedule without a rate limit.
-        public SetSchedule(
-                ScheduleRequest schedule,
-                String destination,
-                boolean compress,
-                boolean quiesce,
-                @Nullable Long verifyInterval,
-                @Nullable Long verifyRate,
-                boolean takeOver) {
-            this(schedule, destination, compress, quiesce, verifyInterval, verifyRate, takeOver, 0);
-        }
-    }
+            long rate) {}
 
     public record EndRestore(
             @Argument("The volumes that have been overwritten.")
@@ -66,11 +53,10 @@ public final class BackupCalls {
     public record Fetch(@Argument("The destination's ID.") String id) {}
 
     public static final Call<SetSchedule, ScheduleStatus> SCHEDULE = Call.command(
-                    "backup-schedule",
-                    "Adds or replaces a schedule of backups, if every host with a lease can write to the repository.",
-                    SetSchedule.class,
-                    ScheduleStatus.class)
-            .needs(Feature.SCHEDULES);
+            "backup-schedule",
+            "Adds or replaces a schedule of backups, if every host with a lease can write to the repository.",
+            SetSchedule.class,
+            ScheduleStatus.class);
 
     public static final Call<Prepare, Nothing> PREPARE = Call.internal(
                     "x-host-backup-prepare",
@@ -86,22 +72,20 @@ public final class BackupCalls {
             Destination.class);
 
     static final Call<EndRestore, String[]> END_RESTORE = Call.command(
-                    "x-host-backup-restore-end",
-                    "Admits clients to restored volumes, and returns the snapshots of their previous data.",
-                    EndRestore.class,
-                    String[].class)
-            .needs(Feature.BACKUP_CHECKS);
+            "x-host-backup-restore-end",
+            "Admits clients to restored volumes, and returns the snapshots of their previous data.",
+            EndRestore.class,
+            String[].class);
 
     record SetReplicas(
             @Argument("The volume's name.") String volume,
             @Argument("The number of replicas.") long replicas) {}
 
     static final Call<SetReplicas, Nothing> SET_REPLICAS = Call.command(
-                    "x-host-backup-restore-replicas",
-                    "Raises a restored volume's number of replicas, also if their hosts are not available yet.",
-                    SetReplicas.class,
-                    Nothing.class)
-            .needs(Feature.BACKUP_CHECKS);
+            "x-host-backup-restore-replicas",
+            "Raises a restored volume's number of replicas, also if their hosts are not available yet.",
+            SetReplicas.class,
+            Nothing.class);
 
     record MarkRestored(
             @Argument("The volumes, whose data is complete.")
@@ -113,11 +97,10 @@ public final class BackupCalls {
             boolean complete) {}
 
     static final Call<MarkRestored, Nothing> MARK_RESTORED = Call.command(
-                    "x-host-backup-restore-mark",
-                    "Records the backup that volumes are restored from.",
-                    MarkRestored.class,
-                    Nothing.class)
-            .needs(Feature.BACKUP_CHECKS);
+            "x-host-backup-restore-mark",
+            "Records the backup that volumes are restored from.",
+            MarkRestored.class,
+            Nothing.class);
 
     static final Call<SiteRestoreRecord, Nothing> RECORD_SITE_RESTORE = Call.command(
             "x-host-backup-restore-record",

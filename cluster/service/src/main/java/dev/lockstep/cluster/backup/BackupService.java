@@ -7,7 +7,6 @@ import dev.lockstep.cluster.backup.BackupCalls.Prepare;
 import dev.lockstep.cluster.backup.BackupCalls.SetSchedule;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.catalog.VolumeRecord;
@@ -142,9 +141,6 @@ public final class BackupService implements AutoCloseable {
         HostCalls.awaitLeases(host.local(), _ -> true);
         ClusterView view = host.store().refresh();
         scheduler.editor().check(view, schedule);
-        if (request.takeOver() || request.verifyInterval() != null || request.verifyRate() != null) {
-            Feature.BACKUP_CHECKS.require(view);
-        }
         var _ = destination.encryptionKey();
         Location root = destination.root();
         watch.requireResponse(destination.repo());

@@ -437,8 +437,6 @@ public final class ClusterRestore {
             planAndWrite(parts, guest, then);
             return;
         }
-        // A service of an earlier release could not end the restore, and rejects this.
-        var _ = client.call(BackupCalls.END_RESTORE, new BackupCalls.EndRestore(List.of()));
         String suffix = "@" + writer.snapshotName();
         List<String> names = volumes.stream().map(it -> it + suffix).toList();
         var _ = client.call(SnapshotCalls.CREATE, new SnapshotCalls.Create(names, false, false, true));

@@ -51,9 +51,6 @@ final class MediaRestore {
     }
 
     private Optional<String> obstacle(Manifest.Disk disk) throws IOException, InterruptedException {
-        if (!MediaVolumes.areSupported(cluster)) {
-            return Optional.of("some hosts run an earlier release");
-        }
         return Optional.ofNullable(new Verifier(repository, Verifier.Depth.CHECKSUM).damage(disk.file()))
                 .or(() -> Optional.ofNullable(repository.manifest().loss(disk)));
     }

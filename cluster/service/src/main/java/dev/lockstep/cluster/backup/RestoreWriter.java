@@ -33,7 +33,6 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
-import java.util.Optional;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.Consumer;
 import java.util.stream.Stream;
@@ -75,7 +74,7 @@ final class RestoreWriter {
     /// verified and the volume reserved.
     void plan(List<RestorePart> parts) throws IOException, InterruptedException {
         SpaceEstimate space = new SpaceEstimate();
-        Optional<VolumeCalls.SpacePlan> plan;
+        VolumeCalls.SpacePlan plan;
         try (Closer resources = new Closer()) {
             for (RestorePart part : parts) {
                 Gate source = open(part.disk(), resources);
@@ -94,13 +93,13 @@ final class RestoreWriter {
             }
             plan = space.check(client, true, progress);
         }
-        plan.ifPresent(it -> it.warnings().forEach(warning -> progress.accept("warning: " + warning)));
+        plan.warnings().forEach(warning -> progress.accept("warning: " + warning));
         long available = settings.cluster().storageHosts().stream()
                 .filter(it -> it.online() && it.mode() == HostRecord.Mode.ACTIVE)
                 .count();
         for (RestorePart part : parts) {
             String name = part.volume();
-            int replicas = plan.map(it -> it.replicas().get(name)).orElse(Math.clamp(available, 1, replicas(part)));
+            int replicas = plan.replicas().getOrDefault(name, Math.clamp(available, 1, replicas(part)));
             Demand checked = space.demand(name);
             placed.put(name, new Demand(name, checked.data(), part.sizeBytes(), replicas, checked.driveClass()));
         }

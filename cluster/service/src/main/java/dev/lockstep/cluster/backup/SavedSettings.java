@@ -27,7 +27,7 @@ record SavedSettings(AllSettings cluster, List<Schedule> schedules) {
     ///
     /// @param command the arguments of `lockstep` with which the operator makes it
     record Change(String command, Task.Work<?> call) {
-        /// A cluster with hosts of an earlier release may reject a setting, which must not cost the restored data.
+        /// A rejected setting must not cost the restored data.
         void apply(Consumer<String> progress) throws InterruptedException {
             try {
                 var _ = call.run();

@@ -14,8 +14,6 @@ import dev.lockstep.cluster.schedule.Target;
 import dev.lockstep.cluster.snapshot.SnapshotCalls;
 import dev.lockstep.cluster.snapshot.record.SnapshotLimits;
 import dev.lockstep.cluster.volume.VolumeCalls;
-import dev.lockstep.qmp.ErrorClass;
-import dev.lockstep.qmp.QmpException;
 import dev.lockstep.runtime.Task;
 import java.io.IOException;
 import java.util.List;
@@ -40,13 +38,7 @@ record SettingsRestore(
                 .filter(it -> it.volume().equals(it.disk().name()))
                 .map(RestorePart::volume)
                 .toList();
-        try {
-            var _ = client.call(BackupCalls.MARK_RESTORED, new BackupCalls.MarkRestored(volumes, backup, complete));
-        } catch (QmpException e) {
-            if (e.errorClass() != ErrorClass.COMMAND_NOT_FOUND) {
-                throw e;
-            }
-        }
+        var _ = client.call(BackupCalls.MARK_RESTORED, new BackupCalls.MarkRestored(volumes, backup, complete));
     }
 
     /// Whether an earlier restore of this backup has left a [#mark] on a volume.

@@ -134,8 +134,6 @@ public final class SiteRestore {
 
     /// Returns the number of guests and volumes in the plan.
     private int reportPlan(SiteSelection selection) throws IOException, InterruptedException {
-        // A service of an earlier release could not record the work, and rejects this.
-        var _ = client.call(BackupCalls.MARK_RESTORED, new BackupCalls.MarkRestored(List.of(), "", false));
         Deadline deadline = Deadline.after(CLEAN_UP_TIMEOUT);
         while (client.status().volumes().stream().anyMatch(it -> it.health() == VolumeStatus.Health.CREATING)
                 && deadline.pause(Duration.ofSeconds(1))) {
@@ -254,8 +252,7 @@ public final class SiteRestore {
         // Guests may share an ISO image.
         List<Demand> demands =
                 pending.values().stream().flatMap(List::stream).distinct().toList();
-        Map<String, Integer> replicas =
-                client.planSpace(demands, true).orElseThrow().replicas();
+        Map<String, Integer> replicas = client.planSpace(demands, true).replicas();
         for (Demand demand : demands) {
             if (replicas.getOrDefault(demand.name(), 0) < demand.replicas()) {
                 report.accept("warning: the available hosts have space for %d of the %d replicas of %s"

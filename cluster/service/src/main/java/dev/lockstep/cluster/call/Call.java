@@ -1,6 +1,5 @@
 package dev.lockstep.cluster.call;
 
-import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.control.command.Command.Nothing;
@@ -16,14 +15,8 @@ import org.jspecify.annotations.Nullable;
 /// @param arguments a record as `ArgumentRecord` describes it
 /// @param result a type that [RecordJson] converts; [Nothing] if there is none
 /// @param timeout how long a caller waits for the result
-/// @param feature what a host needs to know the command; null if every release does
 public record Call<A extends Record, R>(
-        String name,
-        String summary,
-        Class<A> arguments,
-        Class<R> result,
-        Duration timeout,
-        @Nullable Feature feature) {
+        String name, String summary, Class<A> arguments, Class<R> result, Duration timeout) {
     public static final Nothing NOTHING = new Nothing();
 
     /// The time-out of a call between hosts that waits for nothing.
@@ -43,21 +36,17 @@ public record Call<A extends Record, R>(
     /// Declares a call between hosts.
     public static <A extends Record, R> Call<A, R> internal(
             String name, String summary, Class<A> arguments, Class<R> result) {
-        return new Call<>(name, summary, arguments, result, TIMEOUT, null);
+        return new Call<>(name, summary, arguments, result, TIMEOUT);
     }
 
     /// Declares an operator's command.
     public static <A extends Record, R> Call<A, R> command(
             String name, String summary, Class<A> arguments, Class<R> result) {
-        return new Call<>(name, summary, arguments, result, COMMAND_TIMEOUT, null);
+        return new Call<>(name, summary, arguments, result, COMMAND_TIMEOUT);
     }
 
     public Call<A, R> within(Duration limit) {
-        return new Call<>(name, summary, arguments, result, limit, feature);
-    }
-
-    public Call<A, R> needs(Feature needed) {
-        return new Call<>(name, summary, arguments, result, timeout, needed);
+        return new Call<>(name, summary, arguments, result, limit);
     }
 
     /// Returns the server's command.

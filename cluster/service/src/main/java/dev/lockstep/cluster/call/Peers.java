@@ -1,13 +1,9 @@
 package dev.lockstep.cluster.call;
 
 import dev.lockstep.cluster.catalog.CatalogStore;
-import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Names;
-import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.nbd.Address;
-import dev.lockstep.qmp.ErrorClass;
-import dev.lockstep.qmp.QmpException;
 import dev.lockstep.runtime.Task;
 import java.io.IOException;
 import java.time.Duration;
@@ -15,7 +11,6 @@ import java.util.Collection;
 import java.util.Collections;
 import java.util.List;
 import java.util.Map;
-import java.util.Optional;
 import java.util.Set;
 import java.util.TreeMap;
 import org.slf4j.Logger;
@@ -32,11 +27,6 @@ public record Peers(String self, CatalogStore store, Connection local, Network n
     private static final Duration OFFLINE_TIMEOUT = Duration.ofSeconds(2);
 
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.cluster");
-
-    /// Returns how a command names a volume to a host: with its ID, unless the host's release rejects that.
-    public String select(String host, VolumeRecord volume) {
-        return Feature.VOLUME_IDS.isOn(store.view(), host) ? volume.selector() : volume.name();
-    }
 
     /// Connects to a host, for several calls.
     public Connection connect(HostRecord host, Duration timeout) throws IOException, InterruptedException {
@@ -57,12 +47,6 @@ public record Peers(String self, CatalogStore store, Connection local, Network n
             throws IOException, InterruptedException {
         try (Connection connection = connect(host, Collections.min(List.of(call.timeout(), Call.TIMEOUT)))) {
             return connection.call(call, arguments);
-        } catch (QmpException e) {
-            throw Optional.ofNullable(call.feature())
-                    .filter(_ -> e.errorClass() == ErrorClass.COMMAND_NOT_FOUND)
-                    .flatMap(feature -> feature.obstacle(store.view(), List.of(host.name())))
-                    .map(obstacle -> new IOException(obstacle, e))
-                    .orElse(e);
         }
     }
 

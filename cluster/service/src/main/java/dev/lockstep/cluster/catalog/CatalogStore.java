@@ -212,7 +212,9 @@ public final class CatalogStore implements AutoCloseable {
                     .withRemedy("run " + recover.command(), List.of(recover));
         }
         Advice init = Advice.to(Action.INIT_CLUSTER);
-        return stored.version() == 0 ? init.note("etcd holds no cluster; run " + init.command()) : null;
+        return stored.version() == 0
+                ? init.note("etcd holds no cluster; run " + init.command())
+                : HostVersion.findOutdated(online, host).orElse(null);
     }
 
     private Note upgrade(String formatFault) {

@@ -12,7 +12,7 @@ public enum ClaimOwner {
     /// Begins the name of each volume and snapshot that the CSI driver creates.
     public static final String CSI_PREFIX = "csi-";
 
-    /// Returns the probable owner of a claim for which an earlier release has recorded none.
+    /// Returns the probable owner of a claim for which none is recorded.
     public static ClaimOwner presume(String volume) {
         return volume.startsWith(CSI_PREFIX) ? ORCHESTRATOR : OPERATOR;
     }

@@ -8,7 +8,7 @@ import java.util.Set;
 /// @param used the IDs of the volumes that have clients on this host, and a replica on an unreachable one
 /// @param written those of them that this host writes to
 public record Links(Set<String> unreachable, Set<String> used, Set<String> written) {
-    /// The links of a host that reaches every other one, or whose release does not publish them.
+    /// The links of a host that reaches every other one.
     public static final Links INTACT = new Links(Set.of(), Set.of(), Set.of());
 
     public Links {

@@ -2,8 +2,6 @@ package dev.lockstep.cluster.catalog;
 
 import dev.lockstep.runtime.HostRuntime;
 import java.util.HexFormat;
-import java.util.Map;
-import java.util.Optional;
 import java.util.regex.Pattern;
 
 /// The rules for names that users choose. A valid name is safe in a path, an etcd key and a URI.
@@ -15,9 +13,6 @@ public final class Names {
     private static final int HOST_CHARS_MAX = 253;
 
     private static final Pattern NAME = Pattern.compile("[A-Za-z0-9][A-Za-z0-9._-]*");
-
-    /// The names of volumes that hosts without [Feature#LONG_NAMES] accept.
-    private static final Pattern SHORT_VOLUME = Pattern.compile("[A-Za-z].{0,30}");
 
     private static final int SHOWN_CHARS_MAX = HOST_CHARS_MAX;
 
@@ -46,23 +41,6 @@ public final class Names {
                     "the %s %s must be 1 to %d letters, digits, '.', '_' and '-', starting with a letter or a digit"
                             .formatted(kind, quote(name), charsMax));
         }
-    }
-
-    /// Returns why some hosts would take a valid volume name for an invalid one; empty if none would.
-    public static Optional<String> volumeObstacle(ClusterView view, String name) {
-        return Feature.LONG_NAMES
-                .obstacle(view)
-                .filter(_ -> !SHORT_VOLUME.matcher(name).matches())
-                .map(it -> it + ", or choose a name of up to 31 characters that starts with a letter");
-    }
-
-    /// Returns why some hosts would take a valid host name for an invalid one; empty if none would.
-    public static Optional<String> hostObstacle(Catalog catalog, String name) {
-        return name.length() <= LABEL_CHARS_MAX
-                ? Optional.empty()
-                : Feature.LONG_NAMES
-                        .obstacle(new ClusterView(catalog, Map.of(), Map.of(), Map.of(), null))
-                        .map(it -> it + ", or pass a --name of up to 63 characters");
     }
 
     /// Returns a derived name that fits into a length. The end of a longer one is replaced by a hash of the

@@ -12,18 +12,19 @@ import org.jspecify.annotations.Nullable;
 /// @param failedVolumes the IDs of the volumes whose replica has not been running, has lacked space or has been cut off
 ///     from its primary for `replace-after`
 /// @param newerCatalog a version above etcd's if etcd lacks changes that the host has seen; otherwise 0
-/// @param version null if the host's release does not publish it
-/// @param drives by ID; empty if the host's release does not publish them
+/// @param drives by ID
 public record Presence(
         long freeBytes,
         @Nullable String poolFault,
         Set<String> failedVolumes,
         long newerCatalog,
-        @Nullable HostVersion version,
+        HostVersion version,
         Links links,
         Map<String, DriveReport> drives) {
     public Presence {
         failedVolumes = Sorted.copyOf(failedVolumes);
+        // The presence of a host that is too old must be readable, so that the host is reported.
+        version = Objects.requireNonNullElse(version, HostVersion.FIRST);
         links = Objects.requireNonNullElse(links, Links.INTACT);
         drives = Sorted.copyOf(Objects.requireNonNullElse(drives, Map.of()));
     }

@@ -4,7 +4,7 @@ import java.time.Duration;
 import java.util.Objects;
 import org.jspecify.annotations.Nullable;
 
-/// Whether and when replicas are rebalanced. It has a key of its own, which hosts of format 1 preserve.
+/// Whether and when replicas are rebalanced. 
 ///
 /// @param afterSeconds how long no host may have changed, and no rebuild have run, before a replica moves
 public record RebalanceSettings(boolean enabled, long afterSeconds) {

@@ -91,7 +91,7 @@ public record VolumeRecord(
         return sha256 != null;
     }
 
-    /// Returns what selects this volume, and no other with its name, on a host that has [Feature#VOLUME_IDS].
+    /// Returns what selects this volume, and no other with its name.
     public String selector() {
         return new VolumeSelector(name, id).toString();
     }

@@ -7,7 +7,7 @@ import java.util.Objects;
 import java.util.Set;
 import org.jspecify.annotations.Nullable;
 
-/// The optional settings of a volume. They have a key of their own, which hosts of format 1 preserve.
+/// The optional settings of a volume. They have a key of their own.
 ///
 /// @param iops the most reads and writes per second; 0 for no limit
 /// @param bytesPerSecond the most bytes that are read and written per second; 0 for no limit

@@ -2,7 +2,6 @@ package dev.lockstep.cluster.claim;
 
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.ClaimOwner;
-import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.volume.VolumeCalls;
 import dev.lockstep.cluster.volume.VolumeClaim;
 import dev.lockstep.control.command.Argument;
@@ -84,27 +83,23 @@ public final class ClaimCalls {
     public record Applied(boolean mounted) {}
 
     public static final Call<Claim, VolumeClaim> CLAIM = Call.command(
-                    "volume-claim",
-                    "Gives one host the right to map a volume, and returns when all others are fenced.",
-                    Claim.class,
-                    VolumeClaim.class)
-            .needs(Feature.MOUNTS);
-    public static final Call<Release, Nothing> RELEASE = Call.command(
-                    "volume-release", "Ends the claim on a volume.", Release.class, Nothing.class)
-            .needs(Feature.MOUNTS);
+            "volume-claim",
+            "Gives one host the right to map a volume, and returns when all others are fenced.",
+            Claim.class,
+            VolumeClaim.class);
+    public static final Call<Release, Nothing> RELEASE =
+            Call.command("volume-release", "Ends the claim on a volume.", Release.class, Nothing.class);
     public static final Call<VolumeCalls.Named, Applied> GROW = Call.command(
-                    "volume-grow-mount",
-                    "Grows the holder's device and file system to the size of a volume.",
-                    VolumeCalls.Named.class,
-                    Applied.class)
-            .needs(Feature.MOUNTS);
+            "volume-grow-mount",
+            "Grows the holder's device and file system to the size of a volume.",
+            VolumeCalls.Named.class,
+            Applied.class);
 
     public static final Call<VolumeCalls.Named, VolumeClaim> BEGIN = Call.command(
-                    "x-host-claim-begin",
-                    "Prepares a volume that this host holds for a new device.",
-                    VolumeCalls.Named.class,
-                    VolumeClaim.class)
-            .needs(Feature.MOUNTS);
+            "x-host-claim-begin",
+            "Prepares a volume that this host holds for a new device.",
+            VolumeCalls.Named.class,
+            VolumeClaim.class);
     static final Call<Check, Verdict> CHECK = Call.internal(
             "x-host-claim-check", "Returns whether a device of this host may continue.", Check.class, Verdict.class);
 

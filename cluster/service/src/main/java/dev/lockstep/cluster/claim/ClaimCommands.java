@@ -4,7 +4,6 @@ import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClaimOwner;
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.VolumeRecord;
@@ -84,12 +83,11 @@ public record ClaimCommands(LocalHost host, Obstacles obstacles) {
         VolumeRecord volume = view.volume(request.name());
         HostRecord _ = view.host(to);
         VolumeClaim last = VolumeClaim.of(view.catalog(), volume.name()).orElseGet(() -> VolumeClaim.none(volume));
-        // The CSI driver of an earlier release names the host, but no owner.
+        // A caller that names the host may act for either party.
         ClaimOwner owner = request.owner() == null && request.to() == null ? ClaimOwner.OPERATOR : request.owner();
         if (to.equals(last.holder()) && (owner == null || last.admits(owner))) {
             return new CatalogEdit();
         }
-        Feature.MOUNTS.require(view);
         if (last.holder() != null && !request.force()) {
             throw new IOException(
                     last.owner() == ClaimOwner.OPERATOR

@@ -3,7 +3,6 @@ package dev.lockstep.cluster.guest;
 import dev.lockstep.cluster.advice.Action;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.guest.Guest.Condition;
 import dev.lockstep.cluster.guest.Guest.Phase;
 import dev.lockstep.control.command.Argument;
@@ -36,11 +35,10 @@ public record Evacuation(GuestCatalog catalog) {
             Stuck[].class);
 
     public static final Call<Relocate, Nothing> RELOCATE = Call.command(
-                    "x-host-guest-relocate",
-                    "Requests that a guest of a drained host shuts down and starts elsewhere, unless it is migrating.",
-                    Relocate.class,
-                    Nothing.class)
-            .needs(Feature.GUEST_RELOCATION);
+            "x-host-guest-relocate",
+            "Requests that a guest of a drained host shuts down and starts elsewhere, unless it is migrating.",
+            Relocate.class,
+            Nothing.class);
 
     public List<Command<?>> commands() {
         return List.of(STUCK.serve(it -> listStuck(it.host())), RELOCATE.perform(it -> relocate(it.name())));
@@ -84,7 +82,6 @@ public record Evacuation(GuestCatalog catalog) {
 
     private void relocate(String name) throws IOException, InterruptedException {
         catalog.change(name, (guest, view) -> {
-            Feature.GUEST_RELOCATION.require(view);
             boolean applies = guest.phase() == Phase.RUNNING
                     && guest.request() == Guest.Request.RUNNING
                     && guest.condition() != Condition.WRITES_LOST

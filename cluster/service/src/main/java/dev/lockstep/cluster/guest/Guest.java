@@ -20,7 +20,7 @@ import java.util.function.Consumer;
 /// @param deposed the hosts that may still have an instance or a definition, which they must discard
 /// @param failed the hosts that could not start or receive the guest since it last reached a host
 /// @param error the cause of the last such failure; empty if there was none
-/// @param condition what applies to the instance beyond its phase. Hosts of format 1 drop it
+/// @param condition what applies to the instance beyond its phase
 /// @param restartCause why the guest was last restarted, since it was last stopped; empty if it was not
 /// @param histories each volume's history when the host's service stopped or a forced recovery began, until that
 ///     host has found that no writes were lost meanwhile

@@ -2,7 +2,6 @@ package dev.lockstep.cluster.guest;
 
 import com.fasterxml.jackson.annotation.JsonUnwrapped;
 import dev.lockstep.cluster.call.Call;
-import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.guest.GuestDefinitions.Stored;
 import dev.lockstep.cluster.volume.VolumeCalls;
 import dev.lockstep.control.command.Argument;
@@ -216,8 +215,7 @@ public final class GuestCalls {
                     "Creates a stopped guest from a snapshot, with a new UUID and new MAC addresses.",
                     CloneGuest.class,
                     Nothing.class)
-            .within(VolumeCalls.LONG_TIMEOUT)
-            .needs(Feature.SNAPSHOTS);
+            .within(VolumeCalls.LONG_TIMEOUT);
 
     private GuestCalls() {}
 }

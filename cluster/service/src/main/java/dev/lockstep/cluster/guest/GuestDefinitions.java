@@ -2,7 +2,6 @@ package dev.lockstep.cluster.guest;
 
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.guest.Guest.Phase;
 import dev.lockstep.cluster.guest.domain.Definition;
 import dev.lockstep.cluster.guest.domain.DomainXml;
@@ -98,20 +97,12 @@ public record GuestDefinitions(GuestCatalog catalog, String self, Path socket) {
             if (catalog.find(view, domain.name()).isPresent()) {
                 throw new IOException("a guest of that name exists; choose another name, or remove that guest");
             }
-            requireRelease(view, domain);
             String host = view.catalog().presentNames(view::isOnline).stream()
                     .min(Comparator.<String, Boolean>comparing(it -> !GuestHandover.runsGuests(view, it))
                             .thenComparing(it -> !it.equals(self)))
                     .orElse(self);
             return catalog.add(view, Definition.of(domain, restartAfterSeconds), host, start, LocalState.NONE);
         });
-    }
-
-    /// Rejects a domain whose state a host of an earlier release would not restore.
-    public static void requireRelease(ClusterView view, DomainXml domain) throws IOException {
-        if (domain.tpmVolume().isPresent()) {
-            Feature.GUEST_STATE.require(view);
-        }
     }
 
     /// Replaces the definition of a stopped guest, whose next start then takes all state from its volumes. A memory

@@ -24,7 +24,7 @@ import org.jspecify.annotations.Nullable;
 /// @param pauseReason `operator`, `I/O error`, `no space`, `service stopped` or `libvirt`; null unless it is
 ///     paused
 /// @param restartCause why it was last restarted, since it was last stopped; null if it was not
-/// @param policy what `guest set` has stored; null from a host of 0.2.0-beta3
+/// @param policy what `guest set` has stored
 /// @param notes what needs attention, one message each
 @SuppressWarnings("InvalidParam") // The comment names a value.
 public record GuestStatus(
@@ -37,7 +37,7 @@ public record GuestStatus(
         int restartAfterSeconds,
         @Nullable PauseReason pauseReason,
         @Nullable String restartCause,
-        @Nullable GuestPolicy policy,
+        GuestPolicy policy,
         List<Note> notes) {
     /// The state of a guest.
     public enum State {

@@ -2,6 +2,7 @@ package dev.lockstep.cluster.guest;
 
 import dev.lockstep.cluster.advice.Action;
 import dev.lockstep.cluster.catalog.ClusterView;
+import java.io.IOException;
 import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
@@ -37,9 +38,6 @@ public record LocalState(
     /// The state of a guest whose stored definition and volumes replace all that a host has.
     public static final LocalState NONE = unobserved("", false, true);
 
-    /// The state of a guest that an earlier release has added, which stores none.
-    public static final LocalState OLDER_RELEASE = unobserved("", false, false);
-
     public LocalState {
         disks = List.copyOf(disks);
         stranded = List.copyOf(stranded);
@@ -51,6 +49,16 @@ public record LocalState(
     /// as applied, because applying one would discard that memory.
     public static LocalState unobserved(String host, boolean saved, boolean replaced) {
         return new LocalState(host, saved, false, List.of(), List.of(), "", saved, replaced, List.of(), List.of());
+    }
+
+    /// Returns the state of a guest that a release without this record has added.
+    public static LocalState migrated(String host, boolean applied) {
+        return new LocalState(host, applied, false, List.of(), List.of(), "", false, false, List.of(), List.of());
+    }
+
+    /// Returns the state of a guest for a decision that must not rest on a default.
+    public static LocalState require(ClusterView view, String guest) throws IOException {
+        return find(view, guest).orElseThrow(() -> new IOException("its record is being upgraded; try again"));
     }
 
     public static Optional<LocalState> find(ClusterView view, String guest) {

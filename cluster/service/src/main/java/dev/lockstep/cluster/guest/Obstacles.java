@@ -4,7 +4,6 @@ import dev.lockstep.cluster.advice.Action;
 import dev.lockstep.cluster.advice.Advice;
 import dev.lockstep.cluster.advice.Note;
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.HostRecord;
 import java.util.ArrayList;
 import java.util.LinkedHashSet;
@@ -72,9 +71,7 @@ public record Obstacles(Map<String, String> hosts, boolean misplaced, List<Note>
             notes.addFirst(state.disks().isEmpty() && guest.phase() == Guest.Phase.OFF ? reason.asNotice() : reason);
         }
         addLocalNotes(view, guest, state, notes);
-        view.catalog()
-                .presentNames(it -> Feature.AWAITED_CHANGES.isOn(view, it))
-                .forEach(it -> notes.addAll(keptDefinitions(view, guest, it)));
+        view.catalog().presentNames(_ -> true).forEach(it -> notes.addAll(keptDefinitions(view, guest, it)));
         return new Obstacles(hosts, misplaced, notes);
     }
 
@@ -140,7 +137,6 @@ public record Obstacles(Map<String, String> hosts, boolean misplaced, List<Note>
     private static Optional<String> rejection(ClusterView view, Guest guest, String host) {
         return Readiness.of(view, host)
                 .map(it -> it.rejections().get(guest.name()))
-                .filter(_ -> Feature.GUEST_PLACEMENT.isOn(view, host))
                 .map(it -> "its libvirt reports: " + it);
     }
 

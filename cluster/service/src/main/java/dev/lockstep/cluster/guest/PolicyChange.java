@@ -2,7 +2,6 @@ package dev.lockstep.cluster.guest;
 
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.guest.GuestCalls.Change;
 import java.io.IOException;
@@ -24,7 +23,6 @@ public final class PolicyChange {
     private PolicyChange() {}
 
     public static CatalogEdit edit(GuestRoster roster, Change change) throws IOException {
-        Feature.GUEST_CONTROL.require(roster.view());
         String name = change.name();
         GuestPolicy before = roster.policy(name);
         GuestPolicy next = new GuestPolicy(
@@ -63,7 +61,6 @@ public final class PolicyChange {
     }
 
     private static void checkHosts(ClusterView view, String guest, List<String> hosts) throws IOException {
-        Feature.GUEST_PLACEMENT.require(view);
         for (String host : hosts) {
             if (view.catalog().presentNames(host::equals).isEmpty()) {
                 throw new IOException(

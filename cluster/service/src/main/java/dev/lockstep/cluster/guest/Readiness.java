@@ -11,10 +11,9 @@ import java.util.Optional;
 ///
 /// @param libvirt whether the host's libvirt responds
 /// @param lacks for each guest that it cannot start, what is missing, such as `the network default`
-/// @param rejections for each guest whose dry run fails, libvirt's error. Hosts of 0.2.0-beta4
-///     do not update it
+/// @param rejections for each guest whose dry run fails, libvirt's error
 /// @param errors for each of its own guests whose definition or firmware state it cannot store, the cause
-/// @param kept its `Libvirt.keptDefinitions`. Hosts of release 0.2.0-beta4 do not update it
+/// @param kept its `Libvirt.keptDefinitions`
 public record Readiness(
         boolean libvirt,
         Map<String, List<String>> lacks,

@@ -9,7 +9,6 @@ import dev.lockstep.cluster.catalog.CatalogFault;
 import dev.lockstep.cluster.catalog.CatalogStore;
 import dev.lockstep.cluster.catalog.DriveRecord;
 import dev.lockstep.cluster.catalog.HostRecord;
-import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.pool.DirectoryPool;
 import dev.lockstep.cluster.pool.Pool;
 import dev.lockstep.cluster.pool.Storage;
@@ -134,10 +133,6 @@ public final class ClusterSetup {
             }
         }
         if (known == null) {
-            Optional<String> unreadable = Names.hostObstacle(catalog, wanted.name());
-            if (unreadable.isPresent()) {
-                throw refusal(wanted, unreadable.get());
-            }
             return wanted;
         }
         if (known.mode() == HostRecord.Mode.REMOVED) {

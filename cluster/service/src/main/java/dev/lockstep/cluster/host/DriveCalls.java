@@ -2,7 +2,6 @@ package dev.lockstep.cluster.host;
 
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.DriveRecord;
-import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.control.command.Argument;
 import org.jspecify.annotations.Nullable;
 
@@ -39,18 +38,15 @@ public final class DriveCalls {
             @Argument("The drive's path or ID.") String drive,
             @Argument("The drive's class; empty for none.") String driveClass) {}
 
-    public static final Call<Add, DriveRecord> ADD = Call.command(
-                    "cluster-drive-add", "Adds a drive to a host.", Add.class, DriveRecord.class)
-            .needs(Feature.DRIVES);
+    public static final Call<Add, DriveRecord> ADD =
+            Call.command("cluster-drive-add", "Adds a drive to a host.", Add.class, DriveRecord.class);
     public static final Call<Remove, DriveRecord> REMOVE = Call.command(
-                    "cluster-drive-remove",
-                    "Begins to move the replicas off a drive, which is removed when it has none.",
-                    Remove.class,
-                    DriveRecord.class)
-            .needs(Feature.DRIVES);
-    public static final Call<SetClass, DriveRecord> SET_CLASS = Call.command(
-                    "cluster-drive-set", "Changes the class of a drive.", SetClass.class, DriveRecord.class)
-            .needs(Feature.DRIVES);
+            "cluster-drive-remove",
+            "Begins to move the replicas off a drive, which is removed when it has none.",
+            Remove.class,
+            DriveRecord.class);
+    public static final Call<SetClass, DriveRecord> SET_CLASS =
+            Call.command("cluster-drive-set", "Changes the class of a drive.", SetClass.class, DriveRecord.class);
 
     private DriveCalls() {}
 }

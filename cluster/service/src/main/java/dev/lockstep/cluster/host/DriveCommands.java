@@ -5,7 +5,6 @@ import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.DriveRecord;
-import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.ReplicaDrive;
 import dev.lockstep.cluster.catalog.VolumeRecord;
@@ -74,7 +73,6 @@ public final class DriveCommands implements Loop.Step {
         String action = verb + " the drive";
         host.attempt(action, drive, () -> {
             ClusterView view = host.store().refresh();
-            Feature.DRIVES.require(view);
             if (target != null
                     && !target.equals(host.name())
                     && !view.isOnline(view.host(target).name())) {

@@ -2,7 +2,6 @@ package dev.lockstep.cluster.host;
 
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.control.command.Argument;
@@ -45,11 +44,10 @@ public final class HostCalls {
             Call.internal("x-host-report", "Returns this host's part of the status.", Report.class, HostReport.class);
 
     public static final Call<Limited, Nothing> APPLY_LIMITS = Call.internal(
-                    "x-host-apply-limits",
-                    "Applies the present limits of a volume to this host's clients.",
-                    Limited.class,
-                    Nothing.class)
-            .needs(Feature.IO_LIMITS);
+            "x-host-apply-limits",
+            "Applies the present limits of a volume to this host's clients.",
+            Limited.class,
+            Nothing.class);
 
     public static final Call<AwaitServing, Serving> AWAIT_SERVING = Call.internal(
             "x-host-await-serving", "Waits until this host serves a volume.", AwaitServing.class, Serving.class);

@@ -20,7 +20,6 @@ import java.util.HashMap;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
-import java.util.Objects;
 import java.util.Optional;
 import java.util.Set;
 import java.util.stream.Stream;
@@ -33,9 +32,9 @@ import org.jspecify.annotations.Nullable;
 /// @param volumes the volumes that have a replica or clients on the host, by ID
 /// @param orphans the locations of replicas that the catalog does not assign to the host
 /// @param snapshots the snapshots on the host, by the ID of their volume
-/// @param io the rates of the host's clients, by the ID of each volume that is not idle; null from an earlier release
-/// @param absences the hosts that it finds away, by name; null from an earlier release
-/// @param drives by ID; empty from an earlier release
+/// @param io the rates of the host's clients, by the ID of each volume that is not idle
+/// @param absences the hosts that it finds away, by name
+/// @param drives by ID
 public record HostReport(
         long totalBytes,
         long freeBytes,
@@ -43,13 +42,11 @@ public record HostReport(
         Map<String, VolumeReport> volumes,
         List<String> orphans,
         Map<String, Holdings> snapshots,
-        @Nullable Map<String, IoRates> io,
-        @Nullable Map<String, Away> absences,
+        Map<String, IoRates> io,
+        Map<String, Away> absences,
         Map<String, DriveReport> drives) {
     public HostReport {
-        // An earlier release reports none.
-        snapshots = Objects.requireNonNullElse(snapshots, Map.of());
-        drives = Sorted.copyOf(Objects.requireNonNullElse(drives, Map.of()));
+        drives = Sorted.copyOf(drives);
     }
 
     public HostReport(
@@ -58,7 +55,7 @@ public record HostReport(
             @Nullable String poolFault,
             Map<String, VolumeReport> volumes,
             List<String> orphans) {
-        this(totalBytes, freeBytes, poolFault, volumes, orphans, Map.of(), null, null, Map.of());
+        this(totalBytes, freeBytes, poolFault, volumes, orphans, Map.of(), Map.of(), Map.of(), Map.of());
     }
 
     public HostReport withSnapshots(Map<String, Holdings> held) {
@@ -92,9 +89,9 @@ public record HostReport(
     ///     `replace-after`
     public record Away(long seconds, boolean exact, long countedSeconds) {}
 
-    /// Returns the rates of all the host's clients together; null from an earlier release.
-    public @Nullable IoRates totalIo() {
-        return io == null ? null : io.values().stream().reduce(IoRates.IDLE, IoRates::plus);
+    /// Returns the rates of all the host's clients together.
+    public IoRates totalIo() {
+        return io.values().stream().reduce(IoRates.IDLE, IoRates::plus);
     }
 
     /// Returns what the checksums show of the host's replica of a volume; empty if that is unknown.
@@ -128,10 +125,6 @@ public record HostReport(
             Map<String, Long> lostBytes,
             Set<String> doubted) {
         public Holdings {
-            // Release 0.2.0-beta4 reports none.
-            incoming = Objects.requireNonNullElse(incoming, Set.of());
-            lostBytes = Objects.requireNonNullElse(lostBytes, Map.of());
-            doubted = Objects.requireNonNullElse(doubted, Set.of());
             exported = Sorted.copyOf(exported);
             deleted = Sorted.copyOf(deleted);
         }
@@ -142,42 +135,30 @@ public record HostReport(
     /// @param failure why its replica does not run; null if it does, or there is none
     /// @param obstacle why the next step keeps failing; null if it does not
     /// @param node null unless a replica is running and has a membership record
-    /// @param rejectedSizeBytes the size to which the volume cannot grow, if that is the obstacle, and otherwise 0;
-    ///     null from a host of release 0.2.0-beta3
+    /// @param rejectedSizeBytes the size to which the volume cannot grow, if that is the obstacle, and otherwise 0
     /// @param integrity that of its replica, as it was last seen running; null if that is unknown
     /// @param image the path of an image with data whose replica has no usable state; null if there is none
-    /// @param writer whether its clients were the last to write; null from release 0.2.0-beta4 and earlier ones
-    /// @param starting whether its replica waits for its turn to start; null from those releases
+    /// @param writer whether its clients were the last to write
+    /// @param starting whether its replica waits for its turn to start
     /// @param move the progress of a copy to another drive, which is empty while only an old copy remains; null if
-    ///     neither applies, or the host's release does not report it
+    ///     neither applies
     public record VolumeReport(
             int clients,
             @Nullable String failure,
             @Nullable String obstacle,
             @Nullable NodeReport node,
-            @Nullable Long rejectedSizeBytes,
+            long rejectedSizeBytes,
             VolumeStatus.@Nullable Integrity integrity,
             @Nullable String image,
-            @Nullable Boolean writer,
-            @Nullable Boolean starting,
-            @Nullable Progress move) {
-        public VolumeReport(
-                int clients, @Nullable String failure, @Nullable String obstacle, @Nullable NodeReport node) {
-            this(clients, failure, obstacle, node, 0L, null, null, null, null, null);
-        }
-
-        private boolean rejects(long sizeBytes) {
-            return rejectedSizeBytes == null
-                    ? obstacle != null && obstacle.startsWith(SizeRejectedException.PREFIX)
-                    : rejectedSizeBytes == sizeBytes;
-        }
-    }
+            boolean writer,
+            boolean starting,
+            @Nullable Progress move) {}
 
     /// Returns why a volume cannot grow to a size; empty if no host has rejected that size.
     public static Optional<String> sizeRejection(Map<String, HostReport> reports, String volumeId, long sizeBytes) {
         return reports.entrySet().stream()
                 .flatMap(host -> Stream.ofNullable(host.getValue().volumes().get(volumeId))
-                        .filter(volume -> volume.rejects(sizeBytes))
+                        .filter(volume -> volume.rejectedSizeBytes() == sizeBytes)
                         .map(volume -> "on %s: %s".formatted(host.getKey(), volume.obstacle())))
                 .findFirst();
     }
@@ -186,14 +167,13 @@ public record HostReport(
     ///
     /// @param waitingFor what keeps requests from being served; null if nothing does
     /// @param resyncs on the primary, the progress of each member that is being resynchronised
-    /// @param copy null from a host of a release that does not report it
     /// @param checksumWarning why damage may have gone unnoticed; null if nothing is known
     public record NodeReport(
             NodeFacts facts,
             boolean holdsWrites,
             @Nullable String waitingFor,
             Map<String, Progress> resyncs,
-            @Nullable CopyStatus copy,
+            CopyStatus copy,
             @Nullable ChecksumWarning checksumWarning) {
         /// Whether it is a primary with enough replicas in sync.
         public boolean acceptsWrites() {
@@ -201,10 +181,9 @@ public record HostReport(
         }
 
         private boolean hasData() {
-            return copy == null
-                    || (!copy.damaged()
-                            && copy.disk() != DiskState.FAILED
-                            && (facts.primary() || copy.disk() != DiskState.INCONSISTENT));
+            return !copy.damaged()
+                    && copy.disk() != DiskState.FAILED
+                    && (facts.primary() || copy.disk() != DiskState.INCONSISTENT);
         }
     }
 

@@ -55,6 +55,7 @@ public final class LocalHost implements AutoCloseable {
     private final HostConfig config;
     private final HostPool pool;
     private final CatalogStore store;
+    private final CatalogStore.Change migration;
     private final Duration timeToLive;
     private final HostLease lease;
     private final EventLog events;
@@ -75,7 +76,16 @@ public final class LocalHost implements AutoCloseable {
     private boolean wasRemoved;
 
     /// Connects to etcd, without waiting for it.
-    public LocalHost(HostConfig config, Storage storage, EtcdClient etcd, Nodes nodes, Network network) {
+    ///
+    /// @param migration updates the records of earlier releases, in the transaction that registers this host
+    public LocalHost(
+            HostConfig config,
+            Storage storage,
+            EtcdClient etcd,
+            Nodes nodes,
+            Network network,
+            CatalogStore.Change migration) {
+        this.migration = migration;
         this.config = config;
         this.nodes = nodes;
         store = new CatalogStore(etcd, config.name());
@@ -93,13 +103,26 @@ public final class LocalHost implements AutoCloseable {
     /// forwards requests.
     ///
     /// @param wait how long to wait for the pool, and then for etcd
-    public void start(Duration wait) throws InterruptedException {
+    /// @throws IOException if a host that is too old is online
+    public void start(Duration wait) throws IOException, InterruptedException {
         pool.start(wait);
+        requireRecentHosts(wait);
         record(ClusterEvent.of("host", "the service has started"));
         events.start();
         store.onChange(joinLoop::wake);
         List.of(joinLoop, leaseLoop).forEach(Loop::start);
+    }
+
+    private void requireRecentHosts(Duration wait) throws IOException, InterruptedException {
         boolean _ = store.await(_ -> store.hasTried(), wait);
+        // A host that has been killed keeps its lease for a while.
+        boolean _ =
+                store.await(it -> HostVersion.findOutdated(it.online(), name()).isEmpty(), failoverTimeout());
+        Optional<Note> outdated = HostVersion.findOutdated(view().online(), name());
+        if (outdated.isPresent()) {
+            throw new IOException("cannot start the host %s: %s"
+                    .formatted(name(), outdated.get().text()));
+        }
     }
 
     private Duration join() throws IOException, InterruptedException {
@@ -112,7 +135,7 @@ public final class LocalHost implements AutoCloseable {
             if (hasPool
                     && store.isConnected()
                     && !lost
-                    && store.create(HostVersion.register(view, name())
+                    && store.create(HostVersion.register(new CatalogEdit(), view.catalog(), name())
                             .put(config.toSettings())
                             .put(config.toRecord()))) {
                 confirmation.waive();
@@ -126,7 +149,9 @@ public final class LocalHost implements AutoCloseable {
         CatalogStore.Change registration = latest -> {
             HostRecord wanted = ClusterSetup.admit(
                     latest.catalog(), config, isNew, hasReplicas, !wasRemoved && !latest.isOnline(name()));
-            CatalogEdit edit = latest.isCurrent() ? HostVersion.register(latest, name()) : new CatalogEdit();
+            CatalogEdit edit = latest.isCurrent()
+                    ? HostVersion.register(migration.decide(latest), latest.catalog(), name())
+                    : new CatalogEdit();
             return wanted.equals(latest.catalog().hosts().get(name())) ? edit : edit.put(wanted);
         };
         if (!registration.decide(view).changes().isEmpty()) {

@@ -5,7 +5,6 @@ import dev.lockstep.cluster.advice.Advice;
 import dev.lockstep.cluster.advice.Note;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.catalog.DriveRecord;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.catalog.VolumeSettings;
@@ -25,7 +24,6 @@ import java.util.HashMap;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
-import java.util.Objects;
 import java.util.Optional;
 import java.util.Set;
 import java.util.stream.Stream;
@@ -48,9 +46,8 @@ public final class ReplicaSpace {
     public record Usage(
             long usedBytes, Pool.Space room, Map<String, Long> expectedBytes, Map<String, Pool.Space> drives) {
         public Usage {
-            // Release 0.2.0-beta5 reports none.
-            expectedBytes = Map.copyOf(Objects.requireNonNullElse(expectedBytes, Map.of()));
-            drives = Objects.requireNonNullElse(drives, Map.of(DriveRecord.FIRST, room));
+            expectedBytes = Map.copyOf(expectedBytes);
+            drives = Map.copyOf(drives);
         }
     }
 

@@ -408,7 +408,7 @@ public final class GuestImport {
         while (client.volume(volume).clients() > 0 && !deadline.hasPassed()) {
             Time.sleep(POLL_INTERVAL);
         }
-        // The schedules of an earlier release take snapshots of a half-filled volume.
+        // A schedule may have taken snapshots of a half-filled volume.
         client.delete(
                 volume,
                 Stream.of(client.call(SnapshotCalls.LIST, new SnapshotCalls.Listing(volume, false)))

@@ -69,9 +69,6 @@ final class MediaImport {
 
     private Optional<String> copy(Medium medium) throws IOException, InterruptedException {
         DomainDisk drive = medium.drive();
-        if (!MediaVolumes.areSupported(volumes.client().status())) {
-            return skip(drive, "some hosts run an earlier release");
-        }
         Path file;
         try {
             file = Path.of(

@@ -1,7 +1,6 @@
 package dev.lockstep.cluster.keys;
 
 import dev.lockstep.cluster.call.Call;
-import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command.Nothing;
 import java.time.Duration;
@@ -39,11 +38,10 @@ public final class KeyCalls {
     public record Redeemed(String key) {}
 
     public static final Call<Nothing, RotationProgress> ROTATE = Call.command(
-                    "cluster-rotate-key",
-                    "Begins to replace the cluster's key. Repeat `x-rotate-key-step` until nothing remains.",
-                    Nothing.class,
-                    RotationProgress.class)
-            .needs(Feature.KEY_ROTATION);
+            "cluster-rotate-key",
+            "Begins to replace the cluster's key. Repeat `x-rotate-key-step` until nothing remains.",
+            Nothing.class,
+            RotationProgress.class);
 
     public static final Call<Step, RotationProgress> STEP = Call.command(
             "x-rotate-key-step",

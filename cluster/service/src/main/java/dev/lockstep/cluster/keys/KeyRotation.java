@@ -8,7 +8,6 @@ import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.CatalogStore;
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.etcd.EtcdMembers;
 import dev.lockstep.cluster.event.ClusterEvent;
@@ -114,10 +113,6 @@ public final class KeyRotation {
         ClusterKey current = local.keys().ring().current();
         ClusterKey next = ClusterKey.generate();
         ClusterView _ = host.store().update(latest -> {
-            Optional<String> older = Feature.KEY_ROTATION.obstacle(latest);
-            if (older.isPresent()) {
-                throw new Rejection(older.get());
-            }
             if (KeyRecord.of(latest.catalog())
                     .filter(it -> it.mustComplete() || !it.admits(current.fingerprint()))
                     .isPresent()) {

@@ -55,14 +55,13 @@ public final class MountCalls {
     ///
     /// @param directories where its file system is mounted
     /// @param failure why the device or its file system has failed; null if both work
-    /// @param owner null from a mount server of an earlier release
     /// @param warning what a detach has left to do; null if nothing
     public record Attachment(
             String source,
             String device,
             List<String> directories,
             @Nullable String failure,
-            @Nullable ClaimOwner owner,
+            ClaimOwner owner,
             @Nullable String warning) {
         Attachment afterDetach(List<String> left, @Nullable String undone) {
             return new Attachment(source, device, left, failure, owner, undone);
@@ -74,7 +73,7 @@ public final class MountCalls {
             .within(Time.UNLIMITED);
 
     /// The result is empty if nothing was mapped. A source that has directories left stays mapped. The caller checks
-    /// the owner, because the mount server may be of a release that does not.
+    /// the owner.
     public static final Call<Detach, Attachment[]> DETACH = Call.command(
                     "detach", "Unmounts a source, and unmaps it.", Detach.class, Attachment[].class)
             .within(Time.UNLIMITED);

@@ -13,6 +13,7 @@ import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.Optional;
+import java.util.stream.Stream;
 
 /// The host that a mount server works for.
 ///
@@ -72,28 +73,9 @@ public record MountHost(String name, Path export, Task.Work<VolumeClient> servic
             return Optional.empty();
         }
         try (Connection server = connect()) {
-            MountCalls.Attachment[] found = server.call(MountCalls.FIND, new MountCalls.Find(target));
-            return found.length == 0
-                    ? Optional.empty()
-                    : Optional.of(found[0].owner() == null ? complete(found[0]) : found[0]);
+            return Stream.of(server.call(MountCalls.FIND, new MountCalls.Find(target)))
+                    .findFirst();
         }
-    }
-
-    /// Adds what a mount server of an earlier release does not report: the owner, and a failure of the file system.
-    private MountCalls.Attachment complete(MountCalls.Attachment found) throws IOException {
-        return new MountCalls.Attachment(
-                found.source(),
-                found.device(),
-                found.directories(),
-                found.failure() != null || found.directories().isEmpty()
-                        ? found.failure()
-                        : new FileSystem(found.device()).failure(false).orElse(null),
-                Mapping.load(directory().resolve(MountServerLink.DEVICES)).stream()
-                        .filter(it -> it.state().source().equals(found.source()))
-                        .map(Mapping::owner)
-                        .findFirst()
-                        .orElse(null),
-                null);
     }
 
     /// Connects to the mount server for [MountCalls], and starts its unit if necessary.

@@ -4,7 +4,6 @@ import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.DriveRecord;
 import dev.lockstep.cluster.catalog.DriveRequest;
-import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.ReplicaDrive;
@@ -48,8 +47,7 @@ public final class Placement {
         SURPLUS,
         GUEST,
         NONE,
-        /// The replica is there. The fault that it leaves may be that of the host, and earlier releases wait for a
-        /// spare host.
+        /// The replica is there. The fault that it leaves may be that of the host.
         HAS_IT
     }
 
@@ -124,9 +122,6 @@ public final class Placement {
         if (driveClass.isEmpty()) {
             return;
         }
-        Feature.DRIVES.obstacle(view).ifPresent(it -> {
-            throw new IllegalArgumentException(it);
-        });
         long hosts = view.catalog().storageHosts().stream()
                 .filter(it -> !room.drives(it.name(), driveClass).isEmpty())
                 .count();

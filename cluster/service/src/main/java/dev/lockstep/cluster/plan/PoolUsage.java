@@ -5,7 +5,6 @@ import dev.lockstep.cluster.catalog.DriveReport;
 import dev.lockstep.cluster.pool.Pool;
 import java.util.Comparator;
 import java.util.Map;
-import java.util.Objects;
 import java.util.Optional;
 import java.util.Set;
 import java.util.stream.Stream;
@@ -17,8 +16,8 @@ import java.util.stream.Stream;
 ///     because they stay where they are
 /// @param attached the IDs of the volumes that have clients on the host
 /// @param otherBytes the space of the replicas that are adopted or leaving, by the volume's ID
-/// @param drives by ID; empty from an earlier release
-/// @param takesRequests whether the host follows a `DriveRequest`; false from an earlier release
+/// @param drives by ID
+/// @param takesRequests always true; 0.2.0-beta8 sends a `DriveRequest` only to a host that reports it
 public record PoolUsage(
         long totalBytes,
         long freeBytes,
@@ -30,9 +29,8 @@ public record PoolUsage(
     public PoolUsage {
         replicaBytes = Map.copyOf(replicaBytes);
         attached = Set.copyOf(attached);
-        drives = Map.copyOf(Objects.requireNonNullElse(drives, Map.of()));
-        // Release 0.2.0-beta4 reports none.
-        otherBytes = Map.copyOf(Objects.requireNonNullElse(otherBytes, Map.of()));
+        drives = Map.copyOf(drives);
+        otherBytes = Map.copyOf(otherBytes);
     }
 
     /// Returns the space of a volume's replica; empty if the pool has none, or could not measure it.

@@ -4,7 +4,6 @@ import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.DriveRecord;
 import dev.lockstep.cluster.catalog.DriveRequest;
-import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.RebalanceSettings;
 import dev.lockstep.cluster.catalog.ReplicaDrive;
@@ -84,7 +83,6 @@ public final class Rebalancing {
     public static boolean isAllowed(ClusterView view) {
         return view.isCurrent()
                 && RebalanceSettings.of(view.catalog()).enabled()
-                && Feature.REBALANCING.obstacle(view).isEmpty()
                 && Reachability.isIntact(view)
                 && view.catalog().storageHosts().stream().allMatch(host -> isSteady(view, host))
                 && !Planner.isCopying(view);
@@ -203,7 +201,7 @@ public final class Rebalancing {
         if (!move.isWithinHost()) {
             edit.put(placement.move(volume, move.from(), move.to()));
         }
-        return pool(move.to()).takesRequests() && pool(move.to()).drives().size() > 1
+        return pool(move.to()).drives().size() > 1
                 ? DriveRequest.addTo(edit, view.catalog(), volume, target, DriveRequest.Cause.REBALANCING)
                 : edit;
     }
@@ -214,8 +212,7 @@ public final class Rebalancing {
         String host = target.host();
         Pool.Space drive = space(target);
         boolean suitsHost = host.equals(replica.host())
-                ? pool(host).takesRequests()
-                        && !ReplicaDrive.of(view.catalog(), host, volume).equals(Optional.of(target))
+                ? !ReplicaDrive.of(view.catalog(), host, volume).equals(Optional.of(target))
                 : !volume.involves(host)
                         && !view.membership(volume).orElseThrow().writers().contains(replica.host())
                         && !VolumeSettings.of(view.catalog(), volume)

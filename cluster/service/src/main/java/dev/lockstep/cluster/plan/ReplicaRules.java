@@ -1,7 +1,6 @@
 package dev.lockstep.cluster.plan;
 
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Presence;
 import dev.lockstep.cluster.catalog.ReplicaDrive;
@@ -123,12 +122,7 @@ public final class ReplicaRules {
                 && (volume.origin() == null || volume.hosts().size() == 2)
                 && view.catalog().storageHosts().size() > 2;
         return switch (membership.minReplicas()) {
-            case 0 ->
-                awaitsThird
-                                && membership.inSync().containsAll(established)
-                                && Feature.DEGRADED_CREATION.obstacle(view).isEmpty()
-                        ? 2
-                        : 0;
+            case 0 -> awaitsThird && membership.inSync().containsAll(established) ? 2 : 0;
             case 2 -> awaitsThird ? 2 : 0;
             default -> membership.minReplicas();
         };

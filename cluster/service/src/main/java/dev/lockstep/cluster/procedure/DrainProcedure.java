@@ -1,5 +1,7 @@
 package dev.lockstep.cluster.procedure;
 
+import java.util.stream.Stream;
+import java.util.Optional;
 import dev.lockstep.cluster.ClusterCalls;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.ClusterStatus;
@@ -10,8 +12,6 @@ import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.etcd.EtcdHealth;
 import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.report.VolumeStatus.Health;
-import dev.lockstep.qmp.ErrorClass;
-import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.util.List;
 import java.util.function.Consumer;
@@ -38,14 +38,13 @@ public record DrainProcedure(ClusterClient client, String host, boolean restarts
             client.drain(host, replicas, force);
         }
         ClusterStatus status = client.status();
-        List<String> held = heldVolumes(status);
+        List<String> held = heldVolumes(status).map(VolumeStatus::name).toList();
         if (!held.isEmpty()) {
             progress.accept(
                     "warning: %s still holds %s. A mount does not move: it waits while the service is stopped, and is unmounted when the host shuts down"
                             .formatted(host, String.join(", ", held)));
         }
-        if (status.volumes().stream()
-                .anyMatch(it -> host.equals(it.holder()) && it.presumedOwner() == ClaimOwner.ORCHESTRATOR)) {
+        if (heldVolumes(status).anyMatch(it -> it.claimOwner() == ClaimOwner.ORCHESTRATOR)) {
             progress.accept("To move the volumes of pods or tasks, drain the node in their orchestrator too");
         }
         EtcdHealth etcd = status.etcd();
@@ -56,22 +55,16 @@ public record DrainProcedure(ClusterClient client, String host, boolean restarts
         }
     }
 
-    private List<String> heldVolumes(ClusterStatus status) {
-        return status.volumes().stream()
-                .filter(it -> host.equals(it.holder()))
-                .map(VolumeStatus::name)
-                .toList();
-    }
+    private Stream<VolumeStatus> heldVolumes(ClusterStatus status) {
+return status.volumes().stream().filter(it -> host.equals(it.holder()));
+}
 
     /// Moves everything off the host unless forced, and removes it.
     public Removal remove(boolean force) throws IOException, InterruptedException {
-        List<String> held = force ? List.of() : heldVolumes(client.status());
-        if (!held.isEmpty()) {
-            throw new IOException("cannot remove the host %s: %s"
-                    .formatted(
-                            Names.quote(host),
-                            client.volume(held.getFirst()).presumedOwner().describe(held.getFirst(), host)));
-        }
+        Optional<VolumeStatus> held = force ? Optional.empty() : heldVolumes(client.status()).findFirst();
+if (held.isPresent()) {
+throw new IOException("cannot remove the host %s: %s".formatted(Names.quote(host), held.get().describeClaim()));
+}
         warnAboutClients(force);
         if (!force) {
             drainAndWait(true, false);
@@ -150,15 +143,8 @@ public record DrainProcedure(ClusterClient client, String host, boolean restarts
         }
     }
 
-    /// Returns the volumes that have clients on the host; none if the host or the service cannot report them.
+    /// Returns the volumes that have clients on the host; none if the host cannot report them.
     private List<String> volumesWithClients() throws IOException, InterruptedException {
-        try {
-            return List.of(client.call(ClusterCalls.CLIENT_LIST, new ClusterCalls.Named(host)));
-        } catch (QmpException e) {
-            if (e.errorClass() == ErrorClass.COMMAND_NOT_FOUND) {
-                return List.of();
-            }
-            throw e;
-        }
+        return List.of(client.call(ClusterCalls.CLIENT_LIST, new ClusterCalls.Named(host)));
     }
 }

@@ -7,8 +7,6 @@ import dev.lockstep.cluster.guest.Evacuation.Stuck;
 import dev.lockstep.cluster.guest.GuestStatus;
 import dev.lockstep.cluster.guest.GuestStatus.State;
 import dev.lockstep.control.command.Command.Nothing;
-import dev.lockstep.qmp.ErrorClass;
-import dev.lockstep.qmp.QmpException;
 import dev.lockstep.runtime.Time;
 import java.io.IOException;
 import java.time.Duration;
@@ -65,7 +63,8 @@ final class GuestDrain {
         Duration elapsed = Time.since(lastPollNanos);
         lastPollNanos = Time.nanos();
         List<GuestStatus> open = guests.stream().filter(this::isPending).toList();
-        List<Stuck> reported = open.isEmpty() ? List.of() : listStuck();
+        List<Stuck> reported =
+                open.isEmpty() ? List.of() : List.of(client.call(Evacuation.STUCK, new Evacuation.Source(host)));
         List<Stuck> failures = new ArrayList<>();
         List<String> waits = new ArrayList<>();
         for (GuestStatus guest : open) {
@@ -130,23 +129,6 @@ final class GuestDrain {
         Nothing _ = client.call(Evacuation.RELOCATE, new Evacuation.Relocate(stuck.guest()));
         if (restarted.add(stuck.guest())) {
             progress.accept("restarting the guest %s on another host: %s".formatted(stuck.guest(), stuck.cause()));
-        }
-    }
-
-    /// The service of an earlier release reports none, so that only the time-outs apply.
-    private List<Stuck> listStuck() throws IOException, InterruptedException {
-        try {
-            return List.of(client.call(Evacuation.STUCK, new Evacuation.Source(host)));
-        } catch (QmpException e) {
-            if (e.errorClass() != ErrorClass.COMMAND_NOT_FOUND) {
-                throw e;
-            }
-            if (restarts) {
-                throw new IOException(
-                        "--restart-guests needs a newer release of this host's service; upgrade Lockstep, and restart the service",
-                        e);
-            }
-            return List.of();
         }
     }
 

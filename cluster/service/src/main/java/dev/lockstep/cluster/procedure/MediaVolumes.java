@@ -7,7 +7,6 @@ import dev.lockstep.block.Digests;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.ClusterStatus;
 import dev.lockstep.cluster.call.Network;
-import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.volume.VolumeCalls;
@@ -35,11 +34,6 @@ public record MediaVolumes(ClusterClient client, Network network, Consumer<Strin
 
     /// How long a command waits for another that copies the same image.
     private static final Duration CREATION_TIMEOUT = Duration.ofMinutes(10);
-
-    /// Whether all hosts can keep a volume read-only.
-    public static boolean areSupported(ClusterStatus cluster) {
-        return cluster.hosts().stream().allMatch(it -> Feature.READ_ONLY_VOLUMES.isIn(it.format()));
-    }
 
     /// Returns the size of the volume for an image, which is padded with zeroes to whole sectors.
     public static long sizeOf(BlockDevice image) {

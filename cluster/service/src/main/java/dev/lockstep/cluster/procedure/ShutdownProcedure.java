@@ -80,7 +80,7 @@ public record ShutdownProcedure(ClusterClient client, boolean force, Consumer<St
                             (volume.clients() > 0 || volume.holder() != null) && chosen.test(volume) && !force)
                     .map(volume -> volume.holder() == null
                             ? "the volume %s has clients. Disconnect them".formatted(volume.name())
-                            : volume.presumedOwner().describeRelease(volume.name(), volume.holder()))
+                            : volume.owner().describeRelease(volume.name(), volume.holder()))
                     .findFirst();
             if (used.isEmpty()) {
                 return;

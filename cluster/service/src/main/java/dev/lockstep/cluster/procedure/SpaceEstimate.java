@@ -12,7 +12,6 @@ import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
-import java.util.Optional;
 import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
@@ -41,7 +40,7 @@ public final class SpaceEstimate {
 
     /// Calls [ClusterClient#planSpace]. A preallocated image or a block device reports its zeroes as data, so the
     /// sources are read before a rejection counts.
-    public Optional<SpacePlan> check(ClusterClient client, boolean partial, Consumer<String> progress)
+    public SpacePlan check(ClusterClient client, boolean partial, Consumer<String> progress)
             throws IOException, InterruptedException {
         try {
             return client.planSpace(List.copyOf(demands.values()), partial);

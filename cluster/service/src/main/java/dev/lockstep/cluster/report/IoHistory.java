@@ -6,5 +6,5 @@ import java.util.List;
 ///
 /// @param stepSeconds the time between two points
 /// @param points oldest first; the last is the present. There are fewer than 150 if no host has run for the whole span
-/// @param missingHosts the hosts whose clients are not counted, because they do not respond or run 0.2.0-beta3
+/// @param missingHosts the hosts whose clients are not counted, because they do not respond
 public record IoHistory(int stepSeconds, List<IoRates> points, List<String> missingHosts) {}

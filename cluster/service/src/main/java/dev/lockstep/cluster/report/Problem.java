@@ -5,7 +5,6 @@ import dev.lockstep.cluster.advice.Advice;
 import dev.lockstep.cluster.advice.Note;
 import java.util.List;
 import java.util.Locale;
-import java.util.Objects;
 import org.jspecify.annotations.Nullable;
 
 /// One cause of trouble in a cluster, with its effects on volumes and guests.
@@ -24,11 +23,6 @@ public record Problem(
         List<Effect> effects,
         List<Choice> advice) {
     private static final int LISTED_MAX = 3;
-
-    public Problem {
-        // A host of release 0.2.0-beta4 reports none.
-        advice = Objects.requireNonNullElse(advice, List.of(new Choice(List.of(Advice.OTHER))));
-    }
 
     /// The ways to solve one part of a problem.
     ///

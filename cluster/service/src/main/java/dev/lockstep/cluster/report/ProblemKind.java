@@ -54,7 +54,7 @@ public enum ProblemKind {
     ETCD_EXPOSED(Severity.NOTICE),
     REBALANCING(Severity.NOTICE),
     CHECKSUMS(Severity.NOTICE, "volume %s has unchecked data", "%d volumes have unchecked data"),
-    /// A kind that this release does not know, or a message of a release without kinds.
+    /// A kind that this release does not know.
     @JsonEnumDefaultValue
     OTHER(Severity.WARNING);
 

@@ -27,10 +27,9 @@ import org.jspecify.annotations.Nullable;
 /// @param export its NBD URI on the host that reports
 /// @param settled whether it has the requested size and exactly the requested members, all in sync and equal
 /// @param notes what is wrong or in progress, one message each
-/// @param io the mean of the last 10 s, over the clients on all hosts that respond; null if one of those runs
-///     0.2.0-beta3
+/// @param io the mean of the last 10 s, over the clients on all hosts that respond
 /// @param integrity null if the primary keeps no checksums, or there is none
-/// @param clientHosts the hosts that have its clients; null from a host of 0.2.0-beta4 or earlier
+/// @param clientHosts the hosts that have its clients
 /// @param sha256 the digest of a read-only volume's content; null for a writable volume
 /// @param holder the host that has claimed it for a mount or a block device; null if there is none
 /// @param claimOwner `operator` or `orchestrator`; null without a holder
@@ -53,9 +52,9 @@ public record VolumeStatus(
         Scrub scrub,
         Limits limits,
         List<String> notes,
-        @Nullable IoRates io,
+        IoRates io,
         @Nullable Integrity integrity,
-        @Nullable List<ClientHost> clientHosts,
+        List<ClientHost> clientHosts,
         @JsonInclude(JsonInclude.Include.NON_NULL) @Nullable String sha256,
         @JsonInclude(JsonInclude.Include.NON_NULL) @Nullable String holder,
         @JsonInclude(JsonInclude.Include.NON_NULL) @Nullable ClaimOwner claimOwner,
@@ -70,14 +69,14 @@ public record VolumeStatus(
     /// @param clients the number of connections
     public record ClientHost(String host, int clients) {}
 
-    /// Returns the owner of the holder's claim, which a host of an earlier release does not report.
-    public ClaimOwner presumedOwner() {
-        return claimOwner == null ? ClaimOwner.presume(name) : claimOwner;
+    /// Returns the owner of the claim on a volume that has a holder.
+    public ClaimOwner owner() {
+        return Objects.requireNonNull(claimOwner);
     }
 
     /// Returns the cause and the remedy for an operation that the holder prevents.
     public String describeClaim() {
-        return presumedOwner().describe(name, Objects.requireNonNull(holder));
+        return owner().describe(name, Objects.requireNonNull(holder));
     }
 
     /// Returns the URI of the export whose name is the volume's with a suffix.

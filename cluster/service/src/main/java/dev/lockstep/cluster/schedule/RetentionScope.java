@@ -2,9 +2,6 @@ package dev.lockstep.cluster.schedule;
 
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
-import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.catalog.Feature;
-import java.io.IOException;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.function.Predicate;
@@ -52,14 +49,7 @@ record RetentionScope(Catalog catalog, Schedule schedule) {
     }
 
     /// Adds the protection of its backups or snapshots to the edit that removes the schedule.
-    ///
-    /// @throws IOException if a host of an earlier release would prune them nevertheless
-    void protect(ClusterView view, CatalogEdit edit, long nowMs) throws IOException {
-        if (stored(Target.ALL)
-                .filter(it -> it.location().equals(schedule.location()))
-                .isPresent()) {
-            Feature.REMOVED_SCHEDULES.require(view);
-        }
+    void protect(CatalogEdit edit, long nowMs) {
         // The host of the last run may have a clock that is ahead.
         long endMs = catalog.record(ScheduleIndex.runsKey(schedule.kind(), schedule.target()), RunRecord.class)
                 .map(RunRecord::endMs)

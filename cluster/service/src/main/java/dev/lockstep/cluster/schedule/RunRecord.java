@@ -14,7 +14,7 @@ import org.jspecify.annotations.Nullable;
 /// @param failures the failed runs since the last success
 /// @param requests how many runs have been requested out of turn and have not ended
 /// @param attemptMs when the first of the runs since the last success began
-/// @param endMs when the last run ended; hosts of format 3 do not update it
+/// @param endMs when the last run ended
 /// @param health of backups; for snapshots, only its warning is used. Hosts of format 2 store none
 record RunRecord(
         String subjectId,

@@ -1,7 +1,6 @@
 package dev.lockstep.cluster.schedule;
 
 import dev.lockstep.cluster.call.Call;
-import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command.Nothing;
 import java.util.List;
@@ -44,25 +43,16 @@ public final class ScheduleCalls {
             boolean quiesce) {}
 
     public static final Call<Listing, ScheduleStatus[]> LIST = Call.command(
-                    "schedule-list",
-                    "Returns the schedules of a kind, and their runs.",
-                    Listing.class,
-                    ScheduleStatus[].class)
-            .needs(Feature.SCHEDULES);
+            "schedule-list", "Returns the schedules of a kind, and their runs.", Listing.class, ScheduleStatus[].class);
 
     public static final Call<Run, Target[]> RUN = Call.command(
-                    "schedule-run",
-                    "Makes scheduled runs due now, and returns their volumes and guests.",
-                    Run.class,
-                    Target[].class)
-            .needs(Feature.SCHEDULES);
+            "schedule-run",
+            "Makes scheduled runs due now, and returns their volumes and guests.",
+            Run.class,
+            Target[].class);
 
     public static final Call<Selection, Nothing> REMOVE = Call.command(
-                    "schedule-remove",
-                    "Removes a schedule, and keeps what it has made.",
-                    Selection.class,
-                    Nothing.class)
-            .needs(Feature.SCHEDULES);
+            "schedule-remove", "Removes a schedule, and keeps what it has made.", Selection.class, Nothing.class);
 
     public record Defer(
             @Argument("The new volumes.") List<String> volumes,
@@ -75,11 +65,10 @@ public final class ScheduleCalls {
             Nothing.class);
 
     public static final Call<SetSnapshots, ScheduleStatus> SET_SNAPSHOTS = Call.command(
-                    "snapshot-schedule",
-                    "Sets the snapshot schedule of a target, and returns its status.",
-                    SetSnapshots.class,
-                    ScheduleStatus.class)
-            .needs(Feature.SNAPSHOTS);
+            "snapshot-schedule",
+            "Sets the snapshot schedule of a target, and returns its status.",
+            SetSnapshots.class,
+            ScheduleStatus.class);
 
     private ScheduleCalls() {}
 }

@@ -4,7 +4,6 @@ import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.CatalogStore;
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.cluster.schedule.ScheduleIndex.Assignment;
@@ -35,7 +34,7 @@ public final class ScheduleEditor {
     /// Stores a schedule, which replaces that of the same kind and target, and returns its status.
     ///
     /// @param hasEarlier whether the target may have backups or scheduled snapshots already
-    /// @throws IOException if it is invalid, its target does not exist, or a host is not upgraded
+    /// @throws IOException if it is invalid, or its target does not exist
     public ScheduleStatus put(Schedule schedule, boolean hasEarlier) throws IOException, InterruptedException {
         AtomicBoolean shortens = new AtomicBoolean();
         ClusterView stored = change(view -> {
@@ -96,10 +95,6 @@ public final class ScheduleEditor {
                 && !mayBeMounted(view.catalog(), schedule.target().name())) {
             throw new IOException("--quiesce needs --guest or --all, or a mounted volume");
         }
-        Feature.SCHEDULES.require(view);
-        if (schedule.settings().containsKey(Schedule.AT) || schedule.settings().containsKey(Schedule.RATE)) {
-            Feature.SCHEDULE_TIMING.require(view);
-        }
         Target.Type type = schedule.target().type();
         if (type != Target.Type.ALL && index(view).tasks(schedule).isEmpty()) {
             throw new IOException("there is no such %s; see `lockstep %s list`".formatted(type, type));
@@ -126,7 +121,7 @@ public final class ScheduleEditor {
                         view.catalog().record(key, Schedule.class).filter(_ -> !target.equals(Target.ALL));
                 if (own.isPresent()) {
                     new RetentionScope(view.catalog(), own.get())
-                            .protect(view, edit, Time.now().toEpochMilli());
+                            .protect(edit, Time.now().toEpochMilli());
                 }
                 return edit;
             });

@@ -3,7 +3,6 @@ package dev.lockstep.cluster.schedule;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.guest.domain.Definition;
@@ -101,6 +100,16 @@ public final class ScheduleIndex {
                 .forEach(edit::delete);
     }
 
+    /// Adds the changes that bind the schedules of a guest's name to that guest, unless they are bound to any.
+    public static void bindStored(Catalog catalog, Definition guest, CatalogEdit edit) {
+        for (String kind : List.of(Schedule.SNAPSHOT, Schedule.BACKUP)) {
+            String key = key(kind, Target.guest(guest.name()));
+            catalog.record(key, Schedule.class)
+                    .filter(it -> it.guestUuid().isEmpty())
+                    .ifPresent(it -> edit.put(key, it.boundTo(guest.uuid())));
+        }
+    }
+
     /// Returns the schedules of a kind.
     public static Collection<Schedule> all(Catalog catalog, String kind) {
         return catalog.records(SCHEDULES + kind + "/", Schedule.class).values();
@@ -146,11 +155,9 @@ public final class ScheduleIndex {
 
     /// Returns all tasks, beginning with the one whose last success is oldest, so that none starves.
     List<Assignment> tasks() {
-        // A planner of an earlier release would delete the records of verifications.
-        boolean verifies = Feature.BACKUP_CHECKS.obstacle(view).isEmpty();
         return schedules().stream()
                 .flatMap(it -> tasks(it).stream())
-                .flatMap(it -> verifies && it.is(Schedule.BACKUP) ? Stream.of(it, it.verification()) : Stream.of(it))
+                .flatMap(it -> it.is(Schedule.BACKUP) ? Stream.of(it, it.verification()) : Stream.of(it))
                 .sorted(Comparator.comparingLong(it -> runs(it).successMs()))
                 .toList();
     }
@@ -183,9 +190,7 @@ public final class ScheduleIndex {
                     .map(it -> new Assignment(schedule, subject, it.id(), it));
         }
         return Optional.ofNullable(guests.get(subject.name()))
-                // Hosts of earlier releases go by the name, and all hosts must agree on the tasks.
-                .filter(guest -> schedule.admits(guest.uuid())
-                        || Feature.BACKUP_CHECKS.obstacle(view).isPresent())
+                .filter(guest -> schedule.admits(guest.uuid()))
                 .map(guest -> new Assignment(
                         schedule,
                         subject,
@@ -270,7 +275,6 @@ public final class ScheduleIndex {
         return task.schedule().verifySeconds() > 0
                 && runs(task).successMs() > 0
                 && checks.failures() == 0
-                && Feature.BACKUP_CHECKS.obstacle(view).isEmpty()
                 && RunRecord.isOverdue(
                         since + task.intervalMs(), task.verification().intervalMs(), nowMs);
     }
@@ -309,10 +313,7 @@ public final class ScheduleIndex {
                         view.online().keySet().stream().sorted())
                 .flatMap(it -> it)
                 .distinct()
-                .filter(it -> view.isOnline(it)
-                        && !view.isRemoved(it)
-                        && !links.isIsolated(it)
-                        && Feature.SCHEDULES.isOn(view, it))
+                .filter(it -> view.isOnline(it) && !view.isRemoved(it) && !links.isIsolated(it))
                 .toList();
         List<String> active = candidates.stream()
                 .filter(it -> view.mode(it) == HostRecord.Mode.ACTIVE

@@ -35,18 +35,6 @@ public record ScheduleRequest(
         @Argument("The time of day of a run, as `HH:MM`. The interval must be whole days, or divide a day.") @Nullable
         String at) {
     /// Describes a schedule without a time of day.
-    public ScheduleRequest(
-            @Nullable String volume,
-            @Nullable String guest,
-            long interval,
-            long keepLast,
-            long keepHourly,
-            long keepDaily,
-            long keepWeekly,
-            long keepMonthly,
-            String zone) {
-        this(volume, guest, interval, keepLast, keepHourly, keepDaily, keepWeekly, keepMonthly, zone, null);
-    }
 
     public Target target() {
         return Target.of(volume, guest);

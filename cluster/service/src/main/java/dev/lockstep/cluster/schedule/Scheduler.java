@@ -3,7 +3,6 @@ package dev.lockstep.cluster.schedule;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.CatalogStore;
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.event.ClusterEvent;
 import dev.lockstep.cluster.guest.domain.Definition;
@@ -199,9 +198,6 @@ public final class Scheduler implements AutoCloseable {
             boolean verifies = kind.equals(Schedule.VERIFICATION);
             if (full && !kind.equals(Schedule.BACKUP)) {
                 throw new IOException("only a backup can be full");
-            }
-            if (full || verifies) {
-                Feature.BACKUP_CHECKS.require(store.refresh());
             }
             ScheduleIndex index = index(store.refresh());
             List<Assignment> covered = index.tasks().stream()

@@ -10,7 +10,6 @@ import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterSettings;
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.RebalanceSettings;
 import dev.lockstep.cluster.catalog.RebuildSettings;
 import dev.lockstep.cluster.catalog.ScrubSettings;
@@ -23,7 +22,6 @@ import java.util.Comparator;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
-import java.util.Optional;
 import java.util.stream.Stream;
 
 /// The commands that change the cluster's settings in the catalog, and recover the catalog from the pools.
@@ -44,10 +42,6 @@ record CatalogCommands(LocalHost host) {
                         edit.put(new ClusterSettings(before.id(), request.replaceAfter(), before.rebuildsPerHost()));
                     }
                     if (request.rebuildRate() != null) {
-                        Optional<String> older = Feature.IO_LIMITS.obstacle(view);
-                        if (older.isPresent() && request.rebuildRate() != 0) {
-                            throw new IOException("cannot set the rebuild rate: " + older.get());
-                        }
                         edit.put(RebuildSettings.KEY, new RebuildSettings(request.rebuildRate()));
                     }
                     if (request.rebalance() != null || request.rebalanceAfter() != null) {

@@ -103,7 +103,13 @@ public final class ClusterService implements AutoCloseable {
 
     private ClusterService(HostConfig config, Environment environment) {
         nodes = environment.nodes();
-        host = new LocalHost(config, environment.storage(), environment.etcd(), nodes, environment.network());
+        host = new LocalHost(
+                config,
+                environment.storage(),
+                environment.etcd(),
+                nodes,
+                environment.network(),
+                CatalogMigration::edit);
         keys = new LocalKeys(host);
         planning = new Planning(host);
         rebalancer = new Rebalancer(host, (view, reports, volume) -> new Copies(view, reports).allowsMove(volume));
@@ -140,7 +146,7 @@ public final class ClusterService implements AutoCloseable {
 
     /// Starts the service, and returns when it listens.
     ///
-    /// @throws IOException if an address cannot be bound, or credentials cannot be read
+    /// @throws IOException if an address cannot be bound, credentials cannot be read, or an online host is too old
     /// @throws IllegalArgumentException if the configuration is invalid
     public static ClusterService start(HostConfig config) throws IOException, InterruptedException {
         Libvirt libvirt = Libvirt.system(config.toRecord(), config.tls());

@@ -5,7 +5,6 @@ import dev.lockstep.cluster.ClusterCalls.Stopped;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.host.LocalHost;
 import dev.lockstep.cluster.host.ShutdownRecord;
 import dev.lockstep.cluster.volume.replica.VolumeWorkers;
@@ -19,7 +18,6 @@ import java.time.Duration;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
-import java.util.Optional;
 import java.util.Set;
 import java.util.SortedMap;
 import java.util.TreeMap;
@@ -76,14 +74,11 @@ final class ClusterShutdown implements AutoCloseable {
 
     private void begin(ClusterCalls.Shutdown request) throws IOException, InterruptedException {
         try {
-            ClusterView _ = host.store().update(view -> {
-                Set<String> online = view.online().keySet();
-                Optional<String> obstacle = Feature.GUEST_CONTROL.obstacle(view, online);
-                if (obstacle.isPresent()) {
-                    throw new IOException(obstacle.get());
-                }
-                return new CatalogEdit().put(ShutdownRecord.KEY, new ShutdownRecord(online, request.force()));
-            });
+            ClusterView _ = host.store()
+                    .update(view -> new CatalogEdit()
+                            .put(
+                                    ShutdownRecord.KEY,
+                                    new ShutdownRecord(view.online().keySet(), request.force())));
         } catch (IOException e) {
             throw new IOException("cannot shut down the cluster: " + e.getMessage(), e);
         }

@@ -4,7 +4,6 @@ import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.call.Wanted;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.guest.DeletedGuest;
 import dev.lockstep.cluster.guest.GuestCalls;
@@ -82,18 +81,16 @@ public record GuestDeletion(
     public record Deleted(List<String> pendingHosts) {}
 
     public static final Call<GuestCalls.Describe, Inventory> LIST = Call.command(
-                    "guest-delete-list",
-                    "Returns what `guest-delete` would destroy.",
-                    GuestCalls.Describe.class,
-                    Inventory.class)
-            .needs(Feature.GUEST_DELETION);
+            "guest-delete-list",
+            "Returns what `guest-delete` would destroy.",
+            GuestCalls.Describe.class,
+            Inventory.class);
 
     public static final Call<Request, Deleted> DELETE = Call.command(
-                    "guest-delete",
-                    "Deletes a stopped guest with its volumes, snapshots and schedules.",
-                    Request.class,
-                    Deleted.class)
-            .needs(Feature.GUEST_DELETION);
+            "guest-delete",
+            "Deletes a stopped guest with its volumes, snapshots and schedules.",
+            Request.class,
+            Deleted.class);
 
     /// @param snapshots those of the guest, and all others of `volumes`
     private record Plan(
@@ -242,7 +239,6 @@ public record GuestDeletion(
 
     /// Returns the plan, if it is the confirmed one and the catalog permits it.
     private Plan check(ClusterView view, Request request) throws IOException {
-        Feature.GUEST_DELETION.require(view);
         Plan plan = plan(view, request.name(), it -> !request.volumes().contains(it));
         if (!plan.guest().uuid().equals(request.uuid()) || !plan.names().equals(request.volumes())) {
             throw changed();

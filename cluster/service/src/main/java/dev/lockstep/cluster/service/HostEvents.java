@@ -4,7 +4,6 @@ import dev.lockstep.cluster.ClusterCalls;
 import dev.lockstep.cluster.ClusterCalls.EventQuery;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.VolumeRecord;
@@ -100,9 +99,7 @@ final class HostEvents {
         List<String> notes = others.stream()
                 .map(HostRecord::name)
                 .filter(name -> !replies.containsKey(name))
-                .map(name -> Feature.EVENTS
-                        .obstacle(view, List.of(name))
-                        .orElse("%s does not respond, so the events that it has recorded are missing".formatted(name)))
+                .map(name -> "%s does not respond, so the events that it has recorded are missing".formatted(name))
                 .toList();
         List<EventList> parts = new ArrayList<>(replies.values());
         parts.add(own(query));

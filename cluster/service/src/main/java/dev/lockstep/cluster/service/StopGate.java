@@ -3,7 +3,6 @@ package dev.lockstep.cluster.service;
 import dev.lockstep.cluster.ClusterCalls;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.etcd.EtcdMembers;
 import dev.lockstep.cluster.guest.GuestStatus;
@@ -157,9 +156,9 @@ final class StopGate implements HostDeparture.Remainder {
         Set<String> used = new HashSet<>();
         for (HostRecord other : others) {
             State state = states.get(other.name());
-            if (state == null ? !Feature.GUEST_CONTROL.isOn(view, other.name()) : state.stage() != Stage.LEAVING) {
+            if (state != null && state.stage() != Stage.LEAVING) {
                 staying.add(other.name());
-                used.addAll(state == null ? Set.of() : state.used());
+                used.addAll(state.used());
             }
         }
         List<List<String>> etcdHosts =

@@ -6,8 +6,6 @@ import dev.lockstep.cluster.access.KeyFiles;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.call.Network;
 import dev.lockstep.cluster.catalog.Catalog;
-import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.etcd.EtcdMembers;
 import dev.lockstep.cluster.host.HostCalls;
@@ -20,9 +18,7 @@ import java.io.Closeable;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.List;
-import java.util.Map;
 import java.util.Objects;
-import java.util.Optional;
 import java.util.Set;
 import java.util.TreeSet;
 import java.util.stream.Collectors;
@@ -47,18 +43,13 @@ public final class AddressChange {
             boolean force) {}
 
     public static final Call<Check, Nothing> CHECK = Call.command(
-                    "x-host-address-check",
-                    "Checks that a host may change its address now.",
-                    Check.class,
-                    Nothing.class)
-            .needs(Feature.ADDRESS_CHANGE);
+            "x-host-address-check", "Checks that a host may change its address now.", Check.class, Nothing.class);
 
     public static final Call<Nothing, String[]> REMAINING = Call.command(
-                    "x-host-address-remaining",
-                    "Returns what has yet to follow this host to its address.",
-                    Nothing.class,
-                    String[].class)
-            .needs(Feature.ADDRESS_CHANGE);
+            "x-host-address-remaining",
+            "Returns what has yet to follow this host to its address.",
+            Nothing.class,
+            String[].class);
 
     /// The addresses in a host's files.
     ///
@@ -126,13 +117,6 @@ public final class AddressChange {
             if (!machine.hasAddress(EtcdMembers.ip(known.monitor())) && responds(Address.parse(known.monitor()))) {
                 throw new IOException(
                         "another machine runs that host at %s; run the command there".formatted(known.listen()));
-            }
-            // The host that would run the other checks may have an earlier release itself.
-            Optional<String> outdated = Feature.ADDRESS_CHANGE.obstacle(
-                    new ClusterView(catalog, Map.of(), Map.of(), Map.of(), null),
-                    catalog.presentNames(it -> !it.equals(config.name())));
-            if (outdated.isPresent()) {
-                throw new IOException(outdated.get());
             }
             next = settings(catalog, formerAddresses(catalog, known));
             boolean isRunning = responds(next.monitor());

@@ -4,7 +4,6 @@ import dev.lockstep.cluster.advice.Note;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.snapshot.SnapshotCalls.Step;
@@ -84,8 +83,7 @@ record GroupCreation(
         try {
             return take();
         } catch (FreezeException e) {
-            if (owner == Snapshot.Owner.USER
-                    || Feature.UNFROZEN_RUNS.obstacle(host.store().view()).isPresent()) {
+            if (owner == Snapshot.Owner.USER) {
                 throw e;
             }
             SnapshotGroup unfrozen =
@@ -131,7 +129,6 @@ record GroupCreation(
     }
 
     private void check(ClusterView view, List<VolumeRecord> volumes) throws IOException {
-        Feature.SNAPSHOTS.require(view);
         for (VolumeRecord volume : volumes) {
             if (view.catalog().current(volume).filter(it -> it.origin() == null).isEmpty()) {
                 throw new IOException("the volume %s is being created or deleted; see `lockstep volume list`"

@@ -4,7 +4,6 @@ import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.ClaimOwner;
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.catalog.VolumeSettings;
@@ -32,16 +31,12 @@ import org.jspecify.annotations.Nullable;
 /// @param volumes in the order of their names
 /// @param roomBytes for each host, the size of the largest replica that it could receive
 /// @param eventualRoomBytes for each host, its [HostRoom#eventualRoomBytes]
-/// @param furtherBytes for each host, its [HostRoom#furtherBytes]; null from a release without drives
+/// @param furtherBytes for each host, its [HostRoom#furtherBytes]
 public record Inventory(
         List<Volume> volumes,
         Map<String, Long> roomBytes,
         Map<String, Long> eventualRoomBytes,
-        @Nullable Map<String, Long> furtherBytes) {
-    public Inventory {
-        // Release 0.2.0-beta5 omits it, and needs a host for every replica at once.
-        eventualRoomBytes = Objects.requireNonNullElse(eventualRoomBytes, roomBytes);
-    }
+        Map<String, Long> furtherBytes) {
 
     public record Query(
             @Argument("Only volumes whose names begin with this.")
@@ -57,7 +52,7 @@ public record Inventory(
     /// @param cloning whether it still depends on the snapshot from which it was created
     /// @param mountable false if it is read-only or belongs to a guest
     /// @param snapshots oldest first
-    /// @param admitted the parties that no claim excludes; null from a service whose release has no owners
+    /// @param admitted the parties that no claim excludes
     /// @param driveClass empty for any drive
     public record Volume(
             String name,
@@ -70,14 +65,11 @@ public record Inventory(
             boolean mountable,
             @Nullable String holder,
             List<Saved> snapshots,
-            @Nullable List<ClaimOwner> admitted,
+            List<ClaimOwner> admitted,
             String driveClass) {
-        public Volume {
-            driveClass = Objects.requireNonNullElse(driveClass, "");
-        }
 
         public boolean admits(ClaimOwner party) {
-            return admitted == null || admitted.contains(party);
+            return admitted.contains(party);
         }
     }
 
@@ -87,11 +79,10 @@ public record Inventory(
     public record Saved(Snapshot snapshot, List<String> pinnedBy) {}
 
     public static final Call<Query, Inventory> READ = Call.command(
-                    "x-host-inventory",
-                    "Returns the catalog's volumes and snapshots, and the room on each host.",
-                    Query.class,
-                    Inventory.class)
-            .needs(Feature.MOUNTS);
+            "x-host-inventory",
+            "Returns the catalog's volumes and snapshots, and the room on each host.",
+            Query.class,
+            Inventory.class);
 
     public static Command<?> command(LocalHost host) {
         return READ.serve(query -> {

@@ -2,7 +2,6 @@ package dev.lockstep.cluster.snapshot;
 
 import dev.lockstep.block.text.Sizes;
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.host.SpaceCheck;
 import dev.lockstep.cluster.snapshot.record.Copies;
@@ -71,20 +70,17 @@ final class RevertCheck {
         return needs.stream().mapToLong(RevertNeeds::spaceBytes).max().orElse(0);
     }
 
-    /// Asks the holders of a snapshot, except those of an earlier release. They read their copies until one proves
-    /// intact, which can replace the others during the revert.
+    /// Asks the holders of a snapshot. They read their copies until one proves intact, which can replace the others
+    /// during the revert.
     private List<RevertNeeds> ask(VolumeRecord volume, Snapshot snapshot, List<String> holders)
             throws IOException, InterruptedException {
         List<RevertNeeds> needs = new ArrayList<>();
         List<String> failures = new ArrayList<>();
         for (String holder : holders) {
             try {
-                if (Feature.SNAPSHOT_CONTROL.isOn(view, holder)) {
-                    SnapshotCalls.RevertQuery query =
-                            new SnapshotCalls.RevertQuery(volume.selector(), snapshot.id(), needs.isEmpty());
-                    needs.add(
-                            host.call(holder, SnapshotCalls.REVERT_NEEDS, query).needs());
-                }
+                SnapshotCalls.RevertQuery query =
+                        new SnapshotCalls.RevertQuery(volume.selector(), snapshot.id(), needs.isEmpty());
+                needs.add(host.call(holder, SnapshotCalls.REVERT_NEEDS, query).needs());
             } catch (IOException e) {
                 failures.add(" (%s: %s)".formatted(holder, e.getMessage()));
             }

@@ -1,7 +1,6 @@
 package dev.lockstep.cluster.snapshot;
 
 import dev.lockstep.cluster.call.Call;
-import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.pool.Pool;
 import dev.lockstep.cluster.snapshot.record.SnapshotLimits;
 import dev.lockstep.cluster.snapshot.record.SnapshotStatus;
@@ -56,11 +55,7 @@ public final class SnapshotCalls {
             boolean abandon,
 
             @Argument("Write zeroes in place of the blocks that the snapshot has lost.") @Nullable
-            Boolean zeroLost) {
-        public Revert(String name, boolean guest, boolean abandon) {
-            this(name, guest, abandon, null);
-        }
-    }
+            Boolean zeroLost) {}
 
     public record Limit(
             @Argument("The volume.") String name,
@@ -174,22 +169,19 @@ public final class SnapshotCalls {
             @Argument("The least version.") long version) {}
 
     public static final Call<Create, SnapshotStatus[]> CREATE = Call.command(
-                    "snapshot-create",
-                    "Takes snapshots of volumes or of a guest, and returns their status.",
-                    Create.class,
-                    SnapshotStatus[].class)
-            .needs(Feature.SNAPSHOTS);
+            "snapshot-create",
+            "Takes snapshots of volumes or of a guest, and returns their status.",
+            Create.class,
+            SnapshotStatus[].class);
 
-    public static final Call<Listing, SnapshotStatus[]> LIST = Call.command(
-                    "snapshot-list", "Returns the status of snapshots.", Listing.class, SnapshotStatus[].class)
-            .needs(Feature.SNAPSHOTS);
+    public static final Call<Listing, SnapshotStatus[]> LIST =
+            Call.command("snapshot-list", "Returns the status of snapshots.", Listing.class, SnapshotStatus[].class);
 
     public static final Call<Delete, Deleted> DELETE = Call.command(
-                    "snapshot-delete",
-                    "Deletes a snapshot that is not in use, and returns the hosts that are still freeing its space.",
-                    Delete.class,
-                    Deleted.class)
-            .needs(Feature.SNAPSHOTS);
+            "snapshot-delete",
+            "Deletes a snapshot that is not in use, and returns the hosts that are still freeing its space.",
+            Delete.class,
+            Deleted.class);
 
     /// A revert takes as long as writing the changed data.
     public static final Call<Revert, Nothing> REVERT = Call.command(
@@ -197,33 +189,25 @@ public final class SnapshotCalls {
                     "Returns a volume without clients, or a stopped guest, to a snapshot.",
                     Revert.class,
                     Nothing.class)
-            .within(Duration.ofDays(1))
-            .needs(Feature.SNAPSHOTS);
+            .within(Duration.ofDays(1));
 
     public static final Call<Delete, Nothing> PIN = Call.command(
-                    "snapshot-pin",
-                    "Protects a snapshot from its schedule and from deletion.",
-                    Delete.class,
-                    Nothing.class)
-            .needs(Feature.SNAPSHOT_CONTROL);
+            "snapshot-pin", "Protects a snapshot from its schedule and from deletion.", Delete.class, Nothing.class);
 
     public static final Call<Delete, Nothing> UNPIN = Call.command(
-                    "snapshot-unpin", "Allows the deletion of a pinned snapshot again.", Delete.class, Nothing.class)
-            .needs(Feature.SNAPSHOT_CONTROL);
+            "snapshot-unpin", "Allows the deletion of a pinned snapshot again.", Delete.class, Nothing.class);
 
     public static final Call<Limit, Usage> LIMIT = Call.command(
-                    "snapshot-limit",
-                    "Changes the given limits of a volume's snapshots, and returns them with their use.",
-                    Limit.class,
-                    Usage.class)
-            .needs(Feature.SNAPSHOT_CONTROL);
+            "snapshot-limit",
+            "Changes the given limits of a volume's snapshots, and returns them with their use.",
+            Limit.class,
+            Usage.class);
 
     public static final Call<Recover, Nothing> RECOVER = Call.command(
-                    "snapshot-recover",
-                    "Accepts the last copy of a snapshot, although its image was changed or damaged.",
-                    Recover.class,
-                    Nothing.class)
-            .needs(Feature.SNAPSHOT_CONTROL);
+            "snapshot-recover",
+            "Accepts the last copy of a snapshot, although its image was changed or damaged.",
+            Recover.class,
+            Nothing.class);
 
     public static final Call<RevertQuery, RevertRoom> REVERT_NEEDS = Call.internal(
                     "x-host-revert-needs",

@@ -4,7 +4,6 @@ import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.call.Wanted;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.report.VolumeStatus;
@@ -135,8 +134,6 @@ record SnapshotCommands(SnapshotHost host, SnapshotService snapshots, Reverts re
         ClusterView view = host.local().newestView();
         if (request.count() != null || request.space() != null) {
             view = host.store().update(latest -> {
-                // A host of an earlier release would ignore the limits.
-                Feature.SNAPSHOT_CONTROL.require(latest);
                 VolumeRecord volume = latest.catalog().select(request.name());
                 SnapshotLimits old = SnapshotLimits.of(latest.catalog(), volume);
                 return new CatalogEdit()

@@ -5,7 +5,6 @@ import dev.lockstep.cluster.call.Connection;
 import dev.lockstep.cluster.call.Peers;
 import dev.lockstep.cluster.catalog.CatalogStore;
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.host.HostCalls;
@@ -64,13 +63,10 @@ public record SnapshotHost(LocalHost local, Nodes nodes, Peers peers) {
         return new Copies(view, HostCalls.reports(local, view, volume, volume::involves));
     }
 
-    /// Whether this host cleans up after the others: it is the first by name of the upgraded ones that hold a
-    /// lease.
+    /// Whether this host cleans up after the others: it is the first by name of those that hold a lease.
     public boolean isInCharge(ClusterView view) {
         return view.isCurrent()
-                && view.catalog().presentHosts().stream()
-                        .map(HostRecord::name)
-                        .filter(it -> view.online().containsKey(it) && Feature.SNAPSHOTS.isOn(view, it))
+                && view.catalog().presentNames(view::isOnline).stream()
                         .findFirst()
                         .equals(Optional.of(name()));
     }
@@ -124,8 +120,7 @@ public record SnapshotHost(LocalHost local, Nodes nodes, Peers peers) {
     /// Waits a limited time until the online hosts have seen a version of the catalog.
     void awaitCatalog(long version) {
         ClusterView view = store().view();
-        List<HostRecord> online =
-                view.catalog().presentHosts(it -> view.isOnline(it) && Feature.SNAPSHOTS.isOn(view, it));
+        List<HostRecord> online = view.catalog().presentHosts(view::isOnline);
         var _ = peers.gather(online, SnapshotCalls.AWAIT_CATALOG, new SnapshotCalls.AwaitCatalog(version));
     }
 }

@@ -5,7 +5,6 @@ import dev.lockstep.cluster.advice.Action;
 import dev.lockstep.cluster.advice.Advice;
 import dev.lockstep.cluster.advice.Note;
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.plan.NodeFacts;
@@ -40,7 +39,7 @@ record IntegrityReport(ClusterView view, VolumeRecord volume, Map<String, HostRe
                                 .formatted(
                                         volume.name(),
                                         Units.percent(volume.sizeBytes() - it.uncheckedBytes(), volume.sizeBytes()),
-                                        pause(view, volume))))
+                                        pause(volume))))
                 .toList();
         return unchecked.isEmpty()
                 ? Optional.empty()
@@ -80,15 +79,8 @@ record IntegrityReport(ClusterView view, VolumeRecord volume, Map<String, HostRe
     }
 
     /// Returns the clause on what the computation of a volume's checksums waits for; empty if it runs.
-    private static String pause(ClusterView view, VolumeStatus volume) {
-        List<String> older = volume.members().stream()
-                .map(VolumeStatus.Replica::host)
-                .filter(it -> !Feature.REPAIR_BY_CHECKSUM.isOn(view, it))
-                .toList();
-        if (2 * volume.inSync() <= volume.members().size()) {
-            return ", waiting until most replicas are in sync";
-        }
-        return older.isEmpty() ? "" : ", waiting for the upgrade of " + String.join(" and ", older);
+    private static String pause(VolumeStatus volume) {
+        return 2 * volume.inSync() <= volume.members().size() ? ", waiting until most replicas are in sync" : "";
     }
 
     /// Returns a note for each drive of a host that keeps damaging data.

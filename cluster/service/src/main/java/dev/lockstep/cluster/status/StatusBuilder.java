@@ -373,17 +373,10 @@ public final class StatusBuilder {
     }
 
     /// Returns the rates of a volume's clients; null if a host with clients does not report them.
-    private @Nullable IoRates io(VolumeRecord volume) {
-        IoRates sum = IoRates.IDLE;
-        for (HostReport report : reports.values()) {
-            HostReport.VolumeReport there = report.volumes().get(volume.id());
-            if (report.io() != null) {
-                sum = sum.plus(report.io().getOrDefault(volume.id(), IoRates.IDLE));
-            } else if (there != null && there.clients() > 0) {
-                return null;
-            }
-        }
-        return sum;
+    private IoRates io(VolumeRecord volume) {
+        return reports.values().stream()
+                .map(it -> it.io().getOrDefault(volume.id(), IoRates.IDLE))
+                .reduce(IoRates.IDLE, IoRates::plus);
     }
 
     private VolumeStatus.Replica replica(

@@ -61,11 +61,6 @@ public final class MemoryEtcd implements AutoCloseable {
         watches.removeIf(watch -> !watch.send(change));
     });
 
-    /// Starts a server without TLS.
-    public MemoryEtcd() throws IOException {
-        this(null);
-    }
-
     /// @param certificates the directory of a client's certificates, which the server uses too; null for no TLS
     public MemoryEtcd(@Nullable Path certificates) throws IOException {
         this.certificates = certificates;

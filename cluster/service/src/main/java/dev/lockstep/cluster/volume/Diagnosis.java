@@ -38,7 +38,6 @@ public final class Diagnosis {
         NOT_RUNNING("has no data, or is still starting", Action.WAIT),
         QUEUED("is starting its replicas, and has not reached this one yet", Action.WAIT),
         NO_STATE("has an image, but has lost its state files", Action.REPAIR_REPLICA),
-        OLD_RELEASE("runs an older release, and has to be upgraded to be chosen", Action.UPGRADE_HOST),
         NOT_MEMBER("is not a member", Action.WAIT),
         NO_LEASE("has no lease in etcd", Action.START_ETCD);
 
@@ -204,9 +203,6 @@ public final class Diagnosis {
             }
             return report.awaitsStart(volume.id()) ? Obstacle.QUEUED : Obstacle.NOT_RUNNING;
         }
-        if (facts(host).isEmpty()) {
-            return Obstacle.OLD_RELEASE;
-        }
         if (record.flatMap(it -> it.member(host)).isEmpty()) {
             return Obstacle.NOT_MEMBER;
         }
@@ -325,9 +321,7 @@ public final class Diagnosis {
     /// @param fault the view's fault, with its remedy; null if the view is current
     public Note explain(@Nullable Note fault) {
         Optional<String> hidden = nodes.values().stream()
-                .filter(node -> !node.facts().primary()
-                        && node.copy() != null
-                        && node.copy().connected())
+                .filter(node -> !node.facts().primary() && node.copy().connected())
                 .map(node -> node.facts().membership().primary())
                 .filter(primary -> !reports.containsKey(primary))
                 .findFirst();

@@ -140,15 +140,11 @@ final class ReplicaMove {
             throws IOException {
         String name = target.host();
         List<HostRecord> asked = view.catalog().presentHosts(it -> it.equals(name) && view.isOnline(it));
-        PoolUsage pool = pools.computeIfAbsent(
+        PoolUsage _ = pools.computeIfAbsent(
                         name,
                         _ -> Optional.ofNullable(ReplicaSpace.pools(host, asked).get(name)))
                 .orElseThrow(
                         () -> new IOException("%s does not respond; start it, or choose another host".formatted(name)));
-        if (!pool.takesRequests()) {
-            throw new IOException(
-                    "choosing a drive needs a newer release on %s; upgrade Lockstep there".formatted(name));
-        }
         Optional<String> obstacle = placement.obstacle(target, volume);
         if (obstacle.isPresent()) {
             throw new IOException(obstacle.get() + "; choose another drive");

@@ -4,7 +4,6 @@ import dev.lockstep.cluster.advice.Action;
 import dev.lockstep.cluster.advice.Advice;
 import dev.lockstep.cluster.advice.Note;
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.ScrubRecord;
 import dev.lockstep.cluster.catalog.ScrubSettings;
 import dev.lockstep.cluster.catalog.VolumeRecord;
@@ -12,7 +11,6 @@ import dev.lockstep.cluster.plan.ScrubSchedule;
 import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.runtime.Time;
 import java.time.Duration;
-import java.util.List;
 import java.util.Optional;
 import org.jspecify.annotations.Nullable;
 
@@ -62,9 +60,7 @@ public final class ScrubReport {
         if (hasOneInSync() && view.membership(volume).orElseThrow().members().size() > 1) {
             return "scrubbing waits until a second replica is in sync";
         }
-        return view.membership(volume)
-                .flatMap(it -> Feature.SCRUBBING.obstacle(view, List.of(it.primary())))
-                .orElse(null);
+        return null;
     }
 
     private boolean hasOneInSync() {

@@ -2,7 +2,6 @@ package dev.lockstep.cluster.volume;
 
 import com.fasterxml.jackson.annotation.JsonInclude;
 import dev.lockstep.cluster.call.Call;
-import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.report.VolumeCopies;
 import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.colo.Side;
@@ -40,12 +39,7 @@ public final class VolumeCalls {
             Long data,
 
             @Argument("The class of the drives for its replicas. By default, any drive is used.") @Nullable
-            String driveClass) {
-        /// Describes a writable volume.
-        public Create(String name, long size, @Nullable Long replicas, boolean importing) {
-            this(name, size, replicas, importing, null, null, null);
-        }
-    }
+            String driveClass) {}
 
     /// One volume of a restore or an import.
     public record Demand(
@@ -61,7 +55,7 @@ public final class VolumeCalls {
             @Argument("The class of the drives for its replicas, if it is new.") @Nullable
             String driveClass) {
         public Demand {
-            // A service of an earlier release rejects the argument.
+            // Both values mean any drive.
             driveClass = "".equals(driveClass) ? null : driveClass;
         }
 
@@ -138,11 +132,7 @@ public final class VolumeCalls {
 
             @Argument("The path or the ID of the drive on `to`, or else on `from`. By default the cluster chooses.")
             @Nullable
-            String drive) {
-        public Move(String name, String from, @Nullable String to) {
-            this(name, from, to, null);
-        }
-    }
+            String drive) {}
 
     public record Verify(
             @Argument("The volume's name.") String name,
@@ -182,11 +172,7 @@ public final class VolumeCalls {
             @Argument(
                     "The class of the drives for its replicas; empty for any drive. The default is that of the snapshot's volume.")
             @Nullable
-            String driveClass) {
-        public CloneVolume(String name, String from, @Nullable Long size, @Nullable Long replicas) {
-            this(name, from, size, replicas, null);
-        }
-    }
+            String driveClass) {}
 
     /// The result of one step of a verification, as [Side.Verified] describes it.
     ///
@@ -272,8 +258,7 @@ public final class VolumeCalls {
                     "Creates a volume from a snapshot. It is usable at once, and is copied in the background.",
                     CloneVolume.class,
                     Nothing.class)
-            .within(LONG_TIMEOUT)
-            .needs(Feature.SNAPSHOTS);
+            .within(LONG_TIMEOUT);
 
     private VolumeCalls() {}
 }

@@ -24,8 +24,8 @@ import org.jspecify.annotations.Nullable;
 ///     so it stays fenced until it has disabled that device and removed itself
 /// @param fenced whether the primary has confirmed the [#writers]
 /// @param owner presumed from the volume's name unless `ownerOf` is the `id`
-/// @param ownerOf the ID of the claim for which the owner was recorded. An earlier release records none, and leaves
-///     both members unchanged when it passes the claim on
+/// @param ownerOf the ID of the claim for which the owner was recorded. Release 0.2.0-beta5 records none, and
+///     neither does a `volume-claim` with `to` and without `owner`
 public record VolumeClaim(
         String volume,
         String volumeId,

@@ -6,13 +6,10 @@ import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.colo.volume.ClientServer;
 import dev.lockstep.control.command.Command.Nothing;
 import dev.lockstep.nbd.NbdUri;
-import dev.lockstep.qmp.ErrorClass;
-import dev.lockstep.qmp.QmpException;
 import dev.lockstep.runtime.Deadline;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.List;
-import java.util.Optional;
 import org.jspecify.annotations.Nullable;
 
 /// Runs the commands on volumes on the service of any host. Thread-safe.
@@ -38,22 +35,7 @@ public class VolumeClient implements AutoCloseable {
 
     /// Runs a command of the service.
     public <A extends Record, R> R call(Call<A, R> call, A arguments) throws IOException, InterruptedException {
-        try {
-            return connection.call(call, arguments);
-        } catch (QmpException e) {
-            if (e.errorClass() == ErrorClass.COMMAND_NOT_FOUND && call.feature() != null) {
-                throw new QmpException(
-                        e.errorClass(),
-                        "cannot run %s: the service of this host runs an earlier release; upgrade Lockstep, and restart the service"
-                                .formatted(call.name()));
-            }
-            // QMP has no error class for an unknown argument.
-            if (String.valueOf(e.getMessage()).endsWith("drive-class' is unexpected")) {
-                throw new QmpException(
-                        "cannot use a drive class: the service of this host runs an earlier release; upgrade Lockstep, and restart the service");
-            }
-            throw e;
-        }
+        return connection.call(call, arguments);
     }
 
     /// Returns the status of one volume. It works without etcd.
@@ -71,19 +53,12 @@ public class VolumeClient implements AutoCloseable {
         return latest;
     }
 
-    /// Rejects writes that do not fit into the pools. Returns empty if the service's release cannot check that.
+    /// Rejects writes that do not fit into the pools.
     ///
     /// @param partial whether new volumes may start with fewer replicas for lack of space
-    public Optional<VolumeCalls.SpacePlan> planSpace(List<VolumeCalls.Demand> volumes, boolean partial)
+    public VolumeCalls.SpacePlan planSpace(List<VolumeCalls.Demand> volumes, boolean partial)
             throws IOException, InterruptedException {
-        try {
-            return Optional.of(call(VolumeCalls.PLAN_SPACE, new VolumeCalls.Demands(volumes, partial)));
-        } catch (QmpException e) {
-            if (e.errorClass() == ErrorClass.COMMAND_NOT_FOUND) {
-                return Optional.empty();
-            }
-            throw e;
-        }
+        return call(VolumeCalls.PLAN_SPACE, new VolumeCalls.Demands(volumes, partial));
     }
 
     /// Creates an empty volume, and returns when it accepts writes.
@@ -98,13 +73,8 @@ public class VolumeClient implements AutoCloseable {
         return begin(volume, false, null);
     }
 
-    /// Creates a volume with content. If the importer fails or this process ends first, the volume is deleted.
-    public VolumeStatus create(String name, long sizeBytes, int replicas, Importer importer)
-            throws IOException, InterruptedException {
-        return create(new VolumeCalls.Demand(name, 0, sizeBytes, replicas), null, importer);
-    }
-
-    /// Creates a volume like [#create(String,long,int,Importer)], on hosts that have room for its data.
+    /// Creates a volume with content, on hosts that have room for it. If the importer fails or this process ends
+    /// first, the volume is deleted.
     ///
     /// @param sha256 the digest of the content, for a read-only volume; null for a writable one
     public VolumeStatus create(VolumeCalls.Demand volume, @Nullable String sha256, Importer importer)
@@ -127,8 +97,7 @@ public class VolumeClient implements AutoCloseable {
 
     private VolumeStatus begin(VolumeCalls.Demand volume, boolean importing, @Nullable String sha256)
             throws IOException, InterruptedException {
-        boolean takesData =
-                (importing || volume.data() > 0) && planSpace(List.of(), false).isPresent();
+        boolean takesData = importing || volume.data() > 0;
         return call(
                 VolumeCalls.CREATE,
                 new VolumeCalls.Create(
@@ -149,8 +118,10 @@ public class VolumeClient implements AutoCloseable {
     /// Requests that a replica moves.
     ///
     /// @param to null to let the cluster choose
-    public VolumeStatus move(String name, String from, @Nullable String to) throws IOException, InterruptedException {
-        return call(VolumeCalls.MOVE, new VolumeCalls.Move(name, from, to));
+    /// @param drive the path or the ID of the new drive; null to let the cluster choose
+    public VolumeStatus move(String name, String from, @Nullable String to, @Nullable String drive)
+            throws IOException, InterruptedException {
+        return call(VolumeCalls.MOVE, new VolumeCalls.Move(name, from, to, drive));
     }
 
     /// Makes one copy of an unavailable volume the primary, and returns when the volume serves.
@@ -161,13 +132,8 @@ public class VolumeClient implements AutoCloseable {
     }
 
     /// Deletes a volume and its data. Rejected if it has clients or belongs to a guest.
-    public void delete(String name) throws IOException, InterruptedException {
-        delete(name, false);
-    }
-
-    /// Deletes a volume like [#delete(String)], which rejects one that has snapshots.
     ///
-    /// @param snapshots whether to delete those too
+    /// @param snapshots whether to delete its snapshots too; otherwise a volume with snapshots is rejected
     public void delete(String name, boolean snapshots) throws IOException, InterruptedException {
         Nothing _ = call(VolumeCalls.DELETE, new VolumeCalls.Delete(name, snapshots));
     }

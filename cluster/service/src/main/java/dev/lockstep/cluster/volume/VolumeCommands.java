@@ -3,7 +3,6 @@ package dev.lockstep.cluster.volume;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.VolumeRecord;
@@ -205,9 +204,6 @@ public record VolumeCommands(
             VolumeRecord volume = findComplete(view, request.name());
             VolumeSettings settings =
                     VolumeSettings.of(view.catalog(), volume).withLimits(request.iops(), request.bandwidth());
-            if (settings.iops() > 0 || settings.bytesPerSecond() > 0) {
-                Feature.IO_LIMITS.require(view);
-            }
             if (Stream.of(request.iops(), request.bandwidth()).anyMatch(it -> it != null && it > 0)) {
                 for (VolumeDependent dependent : dependents) {
                     dependent.checkLimits(view, volume);

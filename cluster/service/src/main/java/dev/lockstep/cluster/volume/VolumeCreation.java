@@ -3,7 +3,6 @@ package dev.lockstep.cluster.volume;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.catalog.VolumeSettings;
@@ -20,7 +19,6 @@ import java.io.IOException;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
-import java.util.Optional;
 import java.util.SequencedMap;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
@@ -127,9 +125,6 @@ public final class VolumeCreation implements AutoCloseable {
             SpaceCheck space,
             @Nullable Long dataBytes)
             throws IOException {
-        if (sha256 != null) {
-            Feature.READ_ONLY_VOLUMES.require(view);
-        }
         int count = replicas != null
                 ? replicas
                 : VolumeRecord.defaultReplicas(view.catalog().storageHosts().size());
@@ -163,9 +158,6 @@ public final class VolumeCreation implements AutoCloseable {
                                     volume.hosts().size(),
                                     volume.hosts().size() == 1 ? "is" : "are",
                                     placement.obstacles(volume)));
-        }
-        if (count > 2 && volume.hosts().size() == 2) {
-            Feature.DEGRADED_CREATION.require(view);
         }
         VolumeRecord placed = placement.spreadPrimary(volume);
         CatalogEdit edit = VolumeSettings.DEFAULT
@@ -217,16 +209,6 @@ public final class VolumeCreation implements AutoCloseable {
             ClusterView _ = host.store().update(view -> {
                 if (view.catalog().get(Catalog.VOLUMES + name).isPresent()) {
                     throw new IOException("a volume with that name exists; choose another name");
-                }
-                Optional<String> unreadable = Names.volumeObstacle(view, name);
-                if (unreadable.isPresent()) {
-                    throw new IOException(unreadable.get());
-                }
-                Optional<String> obstacle = Feature.VOLUME_IDS.obstacle(view);
-                if (view.catalog().hasRemains(name) && obstacle.isPresent()) {
-                    throw new IOException(
-                            "a host still has a replica of a deleted volume with that name, and %s, or choose another name"
-                                    .formatted(obstacle.get()));
                 }
                 return design.of(view, id);
             });

@@ -2,7 +2,6 @@ package dev.lockstep.cluster.catalog;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
-import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.cluster.guest.domain.Definition;
 import dev.lockstep.colo.machine.Member;
@@ -10,7 +9,6 @@ import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Nonce;
 import java.util.HashSet;
 import java.util.List;
-import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
 import java.util.stream.IntStream;
@@ -37,26 +35,12 @@ class NamesTest {
     }
 
     @Test
-    void only_names_that_the_previous_release_rejects_need_upgraded_hosts() {
-        Catalog old = Catalog.EMPTY.with(new CatalogEdit().put(host("a", 0)));
-        ClusterView view = new ClusterView(old, Map.of(), Map.of(), Map.of(), null);
-        assertEquals(Optional.empty(), Names.volumeObstacle(view, "v".repeat(31)));
-        assertEquals(Optional.empty(), Names.hostObstacle(old, "h".repeat(63)));
-        assertTrue(Names.volumeObstacle(view, "v".repeat(32)).orElseThrow().contains("newer release on a;"));
-        assertTrue(Names.volumeObstacle(view, "1").isPresent());
-        assertTrue(Names.hostObstacle(old, "h".repeat(64)).isPresent());
-
-        Catalog upgraded = old.with(HostVersion.register(view, "a"));
-        assertEquals(Optional.empty(), Names.hostObstacle(upgraded, "h".repeat(64)));
-    }
-
-    @Test
     void the_volumes_of_similar_guests_have_valid_and_different_names() {
         assertEquals("101", Definition.volumePrefix("101"));
         String guest = "customer database ".repeat(4);
         String prefix = Definition.volumePrefix(guest + 1);
         Set<String> volumes = Set.of(prefix + "-nvram-12", prefix + "-vda", "1".repeat(63), "1".repeat(62) + "2");
-        Definition original = new Definition(guest + 1, "", "", 0, volumes, 30);
+        Definition original = new Definition(guest + 1, "", "", 0, volumes, 30, Set.of());
 
         Set<String> all = new HashSet<>(volumes);
         all.addAll(original.volumesOfCopy(guest + 2).values());

@@ -13,7 +13,7 @@ import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 
 class GuestEventsTest {
-    private Guest guest = Guest.added(new Definition("vm", "", "", 0, Set.of("v"), 30), "a");
+    private Guest guest = Guest.added(new Definition("vm", "", "", 0, Set.of("v"), 30, Set.of()), "a");
 
     private static Catalog catalog(Guest guest) {
         return Catalog.of(Map.of("guests/vm", RecordJson.text(new GuestCatalog.Entry(1, guest))));

@@ -47,7 +47,7 @@ class GuestRosterTest {
         for (String name : List.of("db", "app", "web")) {
             guests.put(
                     name,
-                    Guest.added(new Definition(name, name, "", 0, Set.of(name), 30), "a")
+                    Guest.added(new Definition(name, name, "", 0, Set.of(name), 30, Set.of()), "a")
                             .running());
         }
         set(new Change("db", 1L, 20L, null, null));

@@ -35,7 +35,9 @@ class GuestRulesTest {
     private Storage storage = Storage.SERVING;
     private Shutdown shutdown = Shutdown.NONE;
     private Guest guest = Guest.added(
-                    new Definition("vm", "", "", MEMORY_BYTES, Set.of("system", "data"), RESTART_AFTER_SECONDS), "h0")
+                    new Definition(
+                            "vm", "", "", MEMORY_BYTES, Set.of("system", "data"), RESTART_AFTER_SECONDS, Set.of()),
+                    "h0")
             .running();
 
     private Optional<Action> decide(String host, Instance instance, int vacantSeconds) {

@@ -22,8 +22,8 @@ import org.junit.jupiter.api.Test;
 class ObstaclesTest {
     private static final Set<String> HOSTS = Set.of("a", "b", "c");
 
-    private final Guest guest =
-            Guest.added(new Definition("vm", "", "", 0, Set.of("v"), 30), "a").running();
+    private final Guest guest = Guest.added(new Definition("vm", "", "", 0, Set.of("v"), 30, Set.of()), "a")
+            .running();
     private final CatalogEdit records = new CatalogEdit();
 
     private Obstacles obstacles(Set<String> online) {

@@ -2,9 +2,6 @@ package dev.lockstep.cluster.host;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
-import dev.lockstep.cluster.catalog.RecordJson;
-import dev.lockstep.qmp.Json;
-import java.io.IOException;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
@@ -19,7 +16,7 @@ class HostReportTest {
     @Test
     void a_rejection_counts_for_its_own_size_whatever_its_text() {
         HostReport.VolumeReport volume =
-                new HostReport.VolumeReport(0, null, "too large", null, 4096L, null, null, null, null, null);
+                new HostReport.VolumeReport(0, null, "too large", null, 4096L, null, null, false, false, null);
         assertEquals(Optional.of("on a: too large"), rejection(volume, 4096));
         assertEquals(Optional.empty(), rejection(volume, 1024));
     }
@@ -29,14 +26,6 @@ class HostReportTest {
         String text = "the replica cannot grow: x";
         assertEquals(
                 Optional.empty(),
-                rejection(new HostReport.VolumeReport(0, null, text, null, 0L, null, null, null, null, null), 4096));
-    }
-
-    @Test
-    void a_released_host_reports_a_rejection_by_its_text() throws IOException {
-        HostReport.VolumeReport released = RecordJson.read(
-                Json.object().put("clients", 0).put("obstacle", "the replica cannot grow: x"),
-                HostReport.VolumeReport.class);
-        assertEquals(Optional.of("on a: the replica cannot grow: x"), rejection(released, 4096));
+                rejection(new HostReport.VolumeReport(0, null, text, null, 0L, null, null, false, false, null), 4096));
     }
 }

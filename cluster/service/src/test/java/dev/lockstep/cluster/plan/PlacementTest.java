@@ -114,16 +114,10 @@ class PlacementTest {
             return new ClusterView(plain.catalog(), online, plain.memberships(), Map.of(), null);
         }
 
-        Map<String, PoolUsage> pools(boolean takesRequests) {
+        Map<String, PoolUsage> pools() {
             Map<String, PoolUsage> pools = layout.pools();
             pools.replaceAll((host, it) -> new PoolUsage(
-                    it.totalBytes(),
-                    it.freeBytes(),
-                    it.replicaBytes(),
-                    it.attached(),
-                    Map.of(),
-                    reports(host),
-                    takesRequests));
+                    it.totalBytes(), it.freeBytes(), it.replicaBytes(), it.attached(), Map.of(), reports(host), true));
             return pools;
         }
 
@@ -153,7 +147,7 @@ class PlacementTest {
                     view(),
                     placement(),
                     OWN,
-                    Objects.requireNonNull(pools(true).get(OWN)),
+                    Objects.requireNonNull(pools().get(OWN)),
                     (_, drive) -> failed.contains(drive.id()) ? 1 : 0);
         }
     }
@@ -312,18 +306,12 @@ class PlacementTest {
     }
 
     @Test
-    void rebalancing_uses_another_drive_of_the_host_unless_that_runs_an_earlier_release() {
+    void rebalancing_uses_another_drive_of_the_host() {
         Drives cluster = new Drives(1);
         cluster.put(OWN, DriveRecord.FIRST, "", 100 * GIB, 15 * GIB);
         cluster.put(OWN, "new", "", 100 * GIB, 100 * GIB);
-        CatalogEdit ofOld = Rebalancing.plan(cluster.view(), cluster.pools(false), cluster, _ -> true, Set.of());
-        assertEquals(
-                SPARE,
-                RebalanceMove.of(cluster.layout.catalog.with(ofOld))
-                        .orElseThrow()
-                        .to());
 
-        cluster.apply(Rebalancing.plan(cluster.view(), cluster.pools(true), cluster, _ -> true, Set.of()));
+        cluster.apply(Rebalancing.plan(cluster.view(), cluster.pools(), cluster, _ -> true, Set.of()));
         VolumeRecord volume = cluster.layout.first();
         assertTrue(RebalanceMove.of(cluster.layout.catalog).orElseThrow().isWithinHost());
         assertEquals(

@@ -10,7 +10,6 @@ import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;
-import dev.lockstep.cluster.catalog.HostVersion;
 import dev.lockstep.cluster.catalog.Presence;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.guest.domain.Definition;
@@ -46,7 +45,7 @@ class ScheduleIndexTest {
         List.of(online).forEach(host -> leases.put(host, new Presence(1, null, Set.of(), 0)));
         return new ScheduleIndex(
                 new ClusterView(Catalog.EMPTY.with(edit), leases, Map.of(), Map.of(), null),
-                List.of(new Definition("vm1", "uuid", "", 0, Set.of("disk"), 30)),
+                List.of(new Definition("vm1", "uuid", "", 0, Set.of("disk"), 30, Set.of())),
                 (_, _) -> Optional.empty());
     }
 
@@ -135,7 +134,6 @@ class ScheduleIndexTest {
 
         edit.put(task.key(), unpruned.succeeded(6 * HOUR_MS, 6 * HOUR_MS));
         assertEquals(2 * HOUR_MS, index().dueMs(task.verification(), 6 * HOUR_MS));
-        edit.put("versions/a", HostVersion.CURRENT).put("versions/b", HostVersion.CURRENT);
         assertEquals(List.of(), index().status(backups, 6 * HOUR_MS).notes());
         assertNote("the verification of the backups of the volume 'data' is overdue", backups, 7 * HOUR_MS);
     }

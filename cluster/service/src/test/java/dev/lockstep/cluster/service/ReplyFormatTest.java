@@ -1,17 +1,12 @@
 package dev.lockstep.cluster.service;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
-import static org.junit.jupiter.api.Assertions.assertThrows;
-import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.cluster.ClusterCalls;
-import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.volume.VolumeCalls;
-import dev.lockstep.qmp.ErrorClass;
 import dev.lockstep.qmp.Json;
-import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.util.List;
 import java.util.Map;
@@ -39,15 +34,5 @@ class ReplyFormatTest {
                 VolumeCalls.VERIFY, "{\"endBytes\":8,\"diskBytes\":9,\"differing\":[{\"offset\":0,\"length\":4}]}");
         assertEquals(List.of(), step.votes());
         assertEquals(List.of(), step.snapshots());
-    }
-
-    @Test
-    void aCommandThatTheServiceLacksAsksForAnUpgrade() {
-        ClusterClient client = new ClusterClient((_, _, _) -> {
-            throw new QmpException(ErrorClass.COMMAND_NOT_FOUND, "not found");
-        });
-        QmpException failure =
-                assertThrows(QmpException.class, () -> client.call(ClusterCalls.CANCEL_SHUTDOWN, Call.NOTHING));
-        assertTrue(String.valueOf(failure.getMessage()).contains("upgrade Lockstep"), failure.getMessage());
     }
 }

@@ -97,13 +97,13 @@ class AdviceTest {
                     resyncs,
                     copy,
                     primary ? checksumWarning : null);
-            var replica = new HostReport.VolumeReport(0, null, null, node, 0L, integrity, null, null, null, null);
+            var replica = new HostReport.VolumeReport(0, null, null, node, 0L, integrity, null, false, false, null);
             reports.put(host, new HostReport(GIB, GIB, null, Map.of("01", replica), List.of()));
         }
     }
 
     private void failReplica(String host, long freeBytes, @Nullable String poolFault) {
-        var replica = new HostReport.VolumeReport(0, "it has failed", null, null);
+        var replica = new HostReport.VolumeReport(0, "it has failed", null, null, 0, null, null, false, false, null);
         reports.put(host, new HostReport(GIB, freeBytes, poolFault, Map.of("01", replica), List.of()));
     }
 
@@ -364,7 +364,7 @@ class AdviceTest {
                         null,
                         Map.of(
                                 "01",
-                                new HostReport.VolumeReport(0, null, null, node, 0L, lost, null, null, null, null)),
+                                new HostReport.VolumeReport(0, null, null, node, 0L, lost, null, false, false, null)),
                         List.of()));
         assertAdvises(
                 ProblemKind.LOST_BLOCKS,
@@ -420,7 +420,7 @@ class AdviceTest {
     }
 
     @Test
-    void the_status_of_an_earlier_or_a_later_release_is_readable() throws IOException {
+    void the_status_of_a_later_release_is_readable() throws IOException {
         stop("b");
         ClusterStatus status = status();
         ObjectNode json = RecordJson.tree(status);
@@ -429,11 +429,10 @@ class AdviceTest {
         assertEquals("in-sync", json.at("/volumes/0/members/0/state").asString());
         List<Problem.Choice> other = List.of(new Problem.Choice(List.of(Advice.OTHER)));
 
-        json.withObject("/problems/0").put("cause", "new").remove("advice");
+        json.withObject("/problems/0").put("cause", "new");
         json.withObject("/volumes/0").put("health", "new");
         json.withObject("/volumes/0/members/0").put("state", "new");
         ClusterStatus read = RecordJson.read(json, ClusterStatus.class);
-        assertEquals(other, read.problems().getFirst().advice());
         assertEquals(ProblemKind.OTHER, read.problems().getFirst().cause());
         assertEquals(
                 VolumeStatus.Replica.State.UNKNOWN,

@@ -2,7 +2,6 @@ package dev.lockstep.cluster.status;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
-import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.cluster.ClusterStatus;
@@ -22,6 +21,8 @@ import dev.lockstep.cluster.plan.SpaceGauge;
 import dev.lockstep.cluster.report.Problem;
 import dev.lockstep.cluster.report.ProblemKind;
 import dev.lockstep.cluster.report.VolumeStatus;
+import dev.lockstep.colo.machine.CopyStatus;
+import dev.lockstep.colo.machine.DiskState;
 import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.nbd.Address;
@@ -32,6 +33,8 @@ import java.util.Set;
 import org.junit.jupiter.api.Test;
 
 class StatusBuilderTest {
+    private static final CopyStatus COPY = new CopyStatus(DiskState.UP_TO_DATE, false, false, false, 1, List.of());
+
     private static final VolumeRecord VOLUME =
             new VolumeRecord("vm1", "01", 512, 2, List.of("a", "b"), Set.of(), null, "m");
 
@@ -44,7 +47,16 @@ class StatusBuilderTest {
     private static VolumeStatus status(Membership stored) {
         NodeFacts facts = new NodeFacts(true, record(5, "a", Set.of("a", "b")), Set.of("a"), 512);
         HostReport.VolumeReport replica = new HostReport.VolumeReport(
-                0, null, null, new HostReport.NodeReport(facts, false, null, Map.of(), null, null));
+                0,
+                null,
+                null,
+                new HostReport.NodeReport(facts, false, null, Map.of(), COPY, null),
+                0,
+                null,
+                null,
+                false,
+                false,
+                null);
         ClusterView view = new ClusterView(
                 Catalog.EMPTY.with(new CatalogEdit().put(VOLUME)), Map.of(), Map.of("m", stored), Map.of(), null);
         HostReport report = new HostReport(0, 0, null, Map.of("01", replica), List.of());
@@ -85,7 +97,13 @@ class StatusBuilderTest {
                             1,
                             null,
                             null,
-                            new HostReport.NodeReport(facts, number < 10, "vm" + id, Map.of(), null, null)));
+                            new HostReport.NodeReport(facts, number < 10, "vm" + id, Map.of(), COPY, null),
+                            0,
+                            null,
+                            null,
+                            false,
+                            false,
+                            null));
         }
         ClusterView view = new ClusterView(
                 catalog.with(edit),
@@ -139,10 +157,5 @@ class StatusBuilderTest {
         assertTrue(status.attention().contains("volume vm0999: 1 of 2 replicas are in sync"));
         assertFalse(status.attention().contains("a hint"));
         assertFalse(status.attention().contains("guest web: a remark"));
-    }
-
-    @Test
-    void the_rates_are_unknown_if_a_host_with_clients_does_not_report_them() {
-        assertNull(withoutB(1, List.of()).volumes().getFirst().io());
     }
 }

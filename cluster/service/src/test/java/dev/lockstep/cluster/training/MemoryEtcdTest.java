@@ -20,7 +20,7 @@ final class MemoryEtcdTest {
     void a_mirror_that_has_fallen_behind_reports_every_change_of_a_key() throws Exception {
         List<String> received = new CopyOnWriteArrayList<>();
         Semaphore calls = new Semaphore(1);
-        try (MemoryEtcd server = new MemoryEtcd();
+        try (MemoryEtcd server = new MemoryEtcd(null);
                 Etcd etcd = Etcd.open(server.arbiterOptions(), TIMEOUT)) {
             long revision = put(etcd, "a0");
             try (EtcdClient.Mirror mirror = etcd.follow("keys/", changes -> {

@@ -32,6 +32,7 @@ import org.junit.jupiter.api.Test;
 
 /// Asks about the copy on `c`, of a volume whose primary is `a`.
 class DeletionRuleTest {
+    private static final CopyStatus INTACT = new CopyStatus(DiskState.UP_TO_DATE, false, false, false, 1, List.of());
     private static final List<String> ALL = List.of("a", "b", "c");
     private static final Set<String> OTHERS = Set.of("a", "b");
 
@@ -40,7 +41,7 @@ class DeletionRuleTest {
     private Set<String> recorded = Set.copyOf(ALL);
     private Set<String> connected = recorded;
     private boolean recordLost;
-    private @Nullable CopyStatus primaryCopy;
+    private CopyStatus primaryCopy = INTACT;
 
     /// The hosts that respond.
     private final Map<String, VolumeStatus.Integrity> hosts =
@@ -77,9 +78,9 @@ class DeletionRuleTest {
                     false,
                     null,
                     Map.of(),
-                    host.equals("a") ? primaryCopy : null,
+                    host.equals("a") ? primaryCopy : INTACT,
                     null);
-            var replica = new HostReport.VolumeReport(0, null, null, node, 0L, integrity, null, null, null, null);
+            var replica = new HostReport.VolumeReport(0, null, null, node, 0L, integrity, null, false, false, null);
             reports.put(host, new HostReport(0, 0, null, Map.of("01", replica), List.of()));
             leases.put(host, new Presence(0, null, Set.of(), 0));
         });

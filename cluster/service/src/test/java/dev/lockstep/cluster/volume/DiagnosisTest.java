@@ -20,7 +20,6 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
-import org.jspecify.annotations.Nullable;
 import org.junit.jupiter.api.Test;
 
 class DiagnosisTest {
@@ -46,12 +45,21 @@ class DiagnosisTest {
         leases.put(host, new Presence(0, null, Set.of(), 0));
     }
 
-    private void run(String host, @Nullable CopyStatus copy) {
+    private void run(String host, CopyStatus copy) {
         NodeFacts facts = new NodeFacts(false, RECORD, Set.of(), 512);
         respond(
                 host,
                 new HostReport.VolumeReport(
-                        0, null, null, new HostReport.NodeReport(facts, false, "a reason", Map.of(), copy, null)));
+                        0,
+                        null,
+                        null,
+                        new HostReport.NodeReport(facts, false, "a reason", Map.of(), copy, null),
+                        0,
+                        null,
+                        null,
+                        false,
+                        false,
+                        null));
     }
 
     private String explain(Membership stored) {
@@ -102,14 +110,14 @@ class DiagnosisTest {
     void a_half_built_copy_is_not_advised_while_a_complete_one_is_offline_or_has_failed() {
         run("c", copy(DiskState.INCONSISTENT, false, 9));
         assertFalse(explain(RECORD).contains("--from"));
-        respond("a", new HostReport.VolumeReport(0, "a fault", null, null));
+        respond("a", new HostReport.VolumeReport(0, "a fault", null, null, 0, null, null, false, false, null));
         assertExplains("Bring back a and b");
         assertFalse(explain(RECORD).contains("--from"));
     }
 
     @Test
     void an_image_without_state_is_saved_unless_another_copy_is_current() {
-        respond("a", new HostReport.VolumeReport(0, null, null, null, 0L, null, "/pool/disk.raw", null, null, null));
+        respond("a", new HostReport.VolumeReport(0, null, null, null, 0L, null, "/pool/disk.raw", false, false, null));
         assertExplains("a has an image, but has lost its state files", "on a, copy /pool/disk.raw", "with -f raw");
         run("c", copy(DiskState.OUTDATED, false, 3));
         assertExplains("before you delete this one or run `lockstep volume recover vm1 --from c --force`");
@@ -128,14 +136,12 @@ class DiagnosisTest {
 
     @Test
     void no_command_is_advised_for_copies_that_cannot_be_promoted() {
-        respond("a", new HostReport.VolumeReport(0, "a fault", null, null));
+        respond("a", new HostReport.VolumeReport(0, "a fault", null, null, 0, null, null, false, false, null));
         run("b", copy(DiskState.CONSISTENT, false, 3));
         leases.remove("b");
-        respond("c", new HostReport.VolumeReport(0, null, null, null));
+        respond("c", new HostReport.VolumeReport(0, null, null, null, 0, null, null, false, false, null));
         assertExplains("a has a replica that has failed", "b has no lease", "c has no data", "Bring back a and b");
         assertFalse(explain(RECORD).contains("`"));
-        run("b", null);
-        assertExplains("b runs an older release");
     }
 
     @Test
@@ -147,7 +153,7 @@ class DiagnosisTest {
 
     @Test
     void no_loss_is_advised_while_a_replica_waits_for_its_start() {
-        respond("a", new HostReport.VolumeReport(0, null, null, null, 0L, null, null, null, true, null));
+        respond("a", new HostReport.VolumeReport(0, null, null, null, 0L, null, null, false, true, null));
         assertTrue(explain(RECORD).endsWith("Wait until its replicas have started"));
         run("c", copy(DiskState.OUTDATED, false, 3));
         assertExplains("a is starting its replicas");

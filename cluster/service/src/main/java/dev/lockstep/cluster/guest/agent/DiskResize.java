@@ -1,7 +1,6 @@
 package dev.lockstep.cluster.guest.agent;
 
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.guest.Guest;
 import dev.lockstep.cluster.guest.GuestCalls;
 import dev.lockstep.cluster.guest.GuestCalls.Resize;
@@ -38,9 +37,6 @@ record DiskResize(GuestHost host, GuestCatalog catalog) {
             if (!view.isOnline(guest.host())) {
                 throw new IOException("its host %s is offline or cut off from etcd; wait until the guest runs"
                         .formatted(guest.host()));
-            }
-            if (!Feature.GUEST_CONTROL.isOn(view, guest.host())) {
-                throw new IOException("its host %s runs an earlier release; upgrade it".formatted(guest.host()));
             }
             return host.monitors().call(guest.host(), GuestCalls.RESIZE_HERE, request);
         } catch (IOException e) {

@@ -1,7 +1,6 @@
 package dev.lockstep.cluster.guest.agent;
 
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.guest.Guest;
 import dev.lockstep.cluster.guest.GuestCatalog;
 import dev.lockstep.cluster.guest.GuestDefinitions;
@@ -51,7 +50,7 @@ record GuestAdmission(GuestHost host, GuestCatalog catalog, GuestState state) {
     }
 
     /// Rejects an import before it has copied anything, and returns the domain's UUID.
-    String checkImport(String name, boolean vhostUser) throws IOException, InterruptedException {
+    String checkImport(String name) throws IOException, InterruptedException {
         ClusterView view = catalog.current();
         if (!LocalState.of(view, name).isAppliedOn(host.name())) {
             try {
@@ -62,10 +61,6 @@ record GuestAdmission(GuestHost host, GuestCatalog catalog, GuestState state) {
             }
         }
         DomainXml domain = describe(name);
-        Feature.GUEST_STATE.require(view);
-        if (vhostUser) {
-            Feature.VHOST_USER.require(view);
-        }
         Optional<Guest> known = catalog.guest(view, name);
         if (known.isPresent()) {
             requireOwn(known.get(), domain);
@@ -128,7 +123,6 @@ record GuestAdmission(GuestHost host, GuestCatalog catalog, GuestState state) {
         }
         boolean active = host.libvirt().state(domain.uuid()).isActive();
         ClusterView read = catalog.current();
-        GuestDefinitions.requireRelease(read, domain);
         for (String volume : domain.volumes()) {
             Optional<String> obstacle = GuestCatalog.obstacle(read, volume, domain.name());
             if (obstacle.isPresent()) {
@@ -171,7 +165,7 @@ record GuestAdmission(GuestHost host, GuestCatalog catalog, GuestState state) {
             }
             Definition old = known.get().definition();
             requireOwn(known.get(), domain);
-            LocalState local = LocalState.find(view, old.name()).orElse(LocalState.OLDER_RELEASE);
+            LocalState local = LocalState.require(view, old.name());
             if (!active && !local.stranded().isEmpty()) {
                 throw new IOException(
                         ("its last instance wrote %s to another image than its definition names. Name that"

@@ -4,7 +4,6 @@ import dev.lockstep.cluster.advice.Note;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.guest.Guest;
 import dev.lockstep.cluster.guest.Guest.Phase;
@@ -111,7 +110,7 @@ record GuestCommands(GuestHost host, GuestCatalog catalog, GuestState state, Gue
             int _ = checkRestartAfter(request.restartAfter());
         }
         return new Importable(
-                admission().checkImport(request.name(), request.vhostUser()),
+                admission().checkImport(request.name()),
                 host.socket().toString());
     }
 
@@ -177,8 +176,7 @@ record GuestCommands(GuestHost host, GuestCatalog catalog, GuestState state, Gue
                 throw new IOException("it is being reverted to a snapshot; see `lockstep cluster status`");
             }
             host.requireStartable(view, guest.definition());
-            Guest requested = GuestCatalog.managed(guest).requested(Request.RUNNING);
-            return Feature.GUEST_CONTROL.isOn(view, guest.host()) ? requested.resumeRequested() : requested;
+            return GuestCatalog.managed(guest).requested(Request.RUNNING).resumeRequested();
         });
         return awaitRequested(request.name(), request.timeout());
     }
@@ -316,9 +314,7 @@ record GuestCommands(GuestHost host, GuestCatalog catalog, GuestState state, Gue
     }
 
     private boolean isApplied(Guest guest) {
-        ClusterView view = catalog.store().view();
-        return !Feature.GUEST_STATE.isOn(view, guest.host())
-                || LocalState.of(view, guest.name()).isAppliedOn(guest.host());
+        return LocalState.of(catalog.store().view(), guest.name()).isAppliedOn(guest.host());
     }
 
     private Removal remove(Remove request) throws IOException, InterruptedException {

@@ -101,11 +101,9 @@ final class GuestState {
         if (stored == null) {
             return true;
         }
-        Optional<LocalState> known = LocalState.find(read, name);
+        LocalState known = LocalState.require(read, name);
         Inspection before = libvirt.inspect(stored.uuid());
-        // An earlier release stores no state, and defines the domain at each start.
-        boolean applied = known.map(it -> it.isAppliedOn(host.name()))
-                .orElse(own(read, name).orElseThrow().phase() != Guest.Phase.STARTING);
+        boolean applied = known.isAppliedOn(host.name());
         if (!applied && before.saved()) {
             LOG.warn("{}: discarding its saved memory, because its definition or its data was replaced", name);
             libvirt.run(Libvirt.Verb.FORGET, stored.uuid());
@@ -136,7 +134,7 @@ final class GuestState {
         boolean[] current = {false};
         ClusterView _ = catalog.store().update(view -> {
             Optional<Guest> guest = own(view, name).filter(it -> it.definition().equals(stored));
-            current[0] = guest.isPresent() && LocalState.find(view, name).equals(known);
+            current[0] = guest.isPresent() && LocalState.of(view, name).equals(known);
             if (!current[0]) {
                 return new CatalogEdit();
             }
@@ -148,7 +146,7 @@ final class GuestState {
             volumes.removeAll(foreign);
             Set<String> media = next.mediaExports();
             live.ifPresent(it -> media.addAll(it.mediaExports()));
-            LocalState old = known.filter(it -> it.host().equals(host.name())).orElse(LocalState.NONE);
+            LocalState old = known.host().equals(host.name()) ? known : LocalState.NONE;
             return catalog.redefine(
                     view,
                     guest.orElseThrow(),
@@ -160,7 +158,7 @@ final class GuestState {
                             volumes,
                             stored.restartAfterSeconds(),
                             media),
-                    observe(old, known.filter(LocalState::replaced).isPresent(), seen, next, live, paused, foreign));
+                    observe(old, known.replaced(), seen, next, live, paused, foreign));
         });
         if (current[0]) {
             markStored(stored, seen, seen.revision());
@@ -195,7 +193,7 @@ final class GuestState {
         String nvramFile = old.nvramFile();
         if (live.isPresent()) {
             notes.putAll(InstanceXml.of(seen).notes());
-            // After a migration from an earlier release, the file has other variables until the guest is resumed.
+            // After a migration, the file has other variables until the guest is resumed.
             nvramFile = paused && nvramFile.isEmpty() ? "" : LiveDisks.nvramFile(next, live.get());
             stranded = live.get().localDisks().stream()
                     .filter(disk -> next.disk(disk.target())

@@ -6,7 +6,6 @@ import dev.lockstep.cluster.advice.Note;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.call.Peers;
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.guest.Guest;
 import dev.lockstep.cluster.guest.Readiness;
 import dev.lockstep.control.command.Command.Nothing;
@@ -43,7 +42,6 @@ record PendingChanges(Set<String> asked, Map<String, Report> reports) {
         Set<String> asked = guests.stream()
                 .map(Guest::host)
                 .filter(it -> view.isCurrent() && view.isOnline(it) && responding.contains(it))
-                .filter(it -> Feature.AWAITED_CHANGES.isOn(view, it))
                 .collect(Collectors.toSet());
         return new PendingChanges(
                 asked, peers.gather(view.catalog().presentHosts(asked::contains), AWAIT, Call.NOTHING));

@@ -35,12 +35,6 @@ public record Definition(
         media = Sorted.copyOf(Objects.requireNonNullElse(media, Set.of()));
     }
 
-    /// Describes a domain without media.
-    public Definition(
-            String name, String uuid, String xml, long memoryBytes, Set<String> volumes, int restartAfterSeconds) {
-        this(name, uuid, xml, memoryBytes, volumes, restartAfterSeconds, Set.of());
-    }
-
     public static Definition of(DomainXml domain, int restartAfterSeconds) {
         return new Definition(
                 domain.name(),

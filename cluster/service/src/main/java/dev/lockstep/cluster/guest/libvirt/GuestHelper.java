@@ -40,9 +40,6 @@ import java.util.zip.GZIPInputStream;
 /// The real [Libvirt]: the client of `packaging/hooks/guest-helper`, which describes the protocol and limits the time
 /// of each request.
 ///
-/// After a downgrade of the package, a service that still runs meets the helper of 0.2.0-beta5. It then makes the
-/// requests of that release, in which the helper decides.
-///
 /// @param socket the helper's socket
 /// @param self this host, which receives migrations near its `listen` address
 public record GuestHelper(Path socket, HostRecord self, PairTls tls) implements Libvirt {
@@ -55,14 +52,6 @@ public record GuestHelper(Path socket, HostRecord self, PairTls tls) implements 
 
     /// Allows for the descriptions of the resources of all guests.
     private static final int MAX_PROBE_BYTES = 64 << 20;
-
-    private static final class UnknownVerbException extends IOException {
-        private static final long serialVersionUID = 1;
-
-        UnknownVerbException(String message) {
-            super(message);
-        }
-    }
 
     @Override
     public String describe(String name) throws IOException {
@@ -78,8 +67,7 @@ public record GuestHelper(Path socket, HostRecord self, PairTls tls) implements 
         if (parts.length != 5) {
             throw new IOException("the helper's reply is invalid");
         }
-        // The helper of release 0.2.0-beta4 reports no revisions.
-        String[] revisions = (parts[4] + "..").split("\\.", -1);
+        String[] revisions = parts[4].split("\\.", -1);
         return new Inspection(
                 !parts[1].isBlank(),
                 parts[2].strip(),
@@ -113,25 +101,16 @@ public record GuestHelper(Path socket, HostRecord self, PairTls tls) implements 
 
     @Override
     public String undefine(String uuid, boolean deletesTpm) throws IOException {
-        try {
-            return call("undefine " + uuid, deletesTpm ? "--tpm\n" : "--keep-tpm\n");
-        } catch (UnknownVerbException _) {
-            return call("discard " + uuid, "");
-        }
+        return call("undefine " + uuid, deletesTpm ? "--tpm\n" : "--keep-tpm\n");
     }
 
     @Override
     public Map<String, String> domains() throws IOException {
-        try {
-            return call("list", "")
-                    .lines()
-                    .map(line -> line.strip().split(" +", 2))
-                    .filter(words -> words.length == 2)
-                    .collect(Collectors.toMap(words -> words[1], words -> words[0], (first, _) -> first));
-        } catch (UnknownVerbException _) {
-            // That helper compares the names in its dry run.
-            return Map.of();
-        }
+        return call("list", "")
+                .lines()
+                .map(line -> line.strip().split(" +", 2))
+                .filter(words -> words.length == 2)
+                .collect(Collectors.toMap(words -> words[1], words -> words[0], (first, _) -> first));
     }
 
     @Override
@@ -249,31 +228,21 @@ public record GuestHelper(Path socket, HostRecord self, PairTls tls) implements 
         resources.stream().filter(it -> !LinuxMachine.LOCAL.lacks(it)).forEach(it -> present.put(it, ""));
         String body =
                 resources.stream().filter(it -> !LinuxMachine.checks(it)).collect(Collectors.joining("\n", "", "\n"));
-        try {
-            String[] fields = call("probe", body, MAX_PROBE_BYTES).split("\f", -1);
-            for (int at = 0; at + 2 < fields.length; at += 3) {
-                if (fields[at + 2].equals("present")) {
-                    present.replace(fields[at], fields[at + 1]);
-                } else {
-                    present.remove(fields[at]);
-                }
+        String[] fields = call("probe", body, MAX_PROBE_BYTES).split("\f", -1);
+        for (int at = 0; at + 2 < fields.length; at += 3) {
+            if (fields[at + 2].equals("present")) {
+                present.replace(fields[at], fields[at + 1]);
+            } else {
+                present.remove(fields[at]);
             }
-        } catch (UnknownVerbException _) {
-            call("missing", body).lines().forEach(present::remove);
         }
         return present;
     }
 
     @Override
     public String dryRun(String xml) throws IOException {
-        Xml domain = Xml.parse(xml);
-        String uuid = domain.child("uuid").content();
-        try {
-            return call("validate " + uuid, xml);
-        } catch (UnknownVerbException _) {
-            String error = call("dry-run " + uuid, domain.child("name").content() + "\n" + xml);
-            return error.isEmpty() ? "" : "error: " + error;
-        }
+        String uuid = Xml.parse(xml).child("uuid").content();
+        return call("validate " + uuid, xml);
     }
 
     @Override
@@ -312,11 +281,7 @@ public record GuestHelper(Path socket, HostRecord self, PairTls tls) implements 
 
     @Override
     public Instance state(String uuid) throws IOException {
-        try {
-            return Instance.parse(call("domstate " + uuid, ""));
-        } catch (UnknownVerbException _) {
-            return Instance.parse(call("state " + uuid, ""));
-        }
+        return Instance.parse(call("domstate " + uuid, ""));
     }
 
     @Override
@@ -360,20 +325,12 @@ public record GuestHelper(Path socket, HostRecord self, PairTls tls) implements 
 
     @Override
     public void touch(String uuid, NbdDisk disk) throws IOException {
-        try {
-            String _ = call("touch-disk " + uuid, disk.index() + "\n");
-        } catch (UnknownVerbException _) {
-            // That helper reads the sector as a part of its resize.
-        }
+        String _ = call("touch-disk " + uuid, disk.index() + "\n");
     }
 
     @Override
     public void resize(String uuid, NbdDisk disk, long sizeBytes) throws IOException {
-        try {
-            String _ = call("blockresize " + uuid, disk.target() + " " + sizeBytes + "\n");
-        } catch (UnknownVerbException _) {
-            String _ = call("resize " + uuid, disk.volume() + " " + sizeBytes + "\n");
-        }
+        String _ = call("blockresize " + uuid, disk.target() + " " + sizeBytes + "\n");
     }
 
     /// The helper thaws the file systems when its connection ends.
@@ -448,10 +405,6 @@ public record GuestHelper(Path socket, HostRecord self, PairTls tls) implements 
                 status.write(next);
             }
             String line = status.toString(UTF_8);
-            // The helper checks for a UUID before it looks up the verb.
-            if (line.startsWith("the helper has no verb") || line.equals("the UUID is invalid")) {
-                throw new UnknownVerbException(line);
-            }
             if (!line.equals("ok")) {
                 throw new IOException(line.isEmpty() ? NO_REPLY : line);
             }

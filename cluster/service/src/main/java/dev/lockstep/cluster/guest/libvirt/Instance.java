@@ -38,9 +38,6 @@ public enum Instance {
             // The gate pauses a guest while its TPM waits for a volume.
             case "paused (user)" -> details.equals("gate") ? IO_ERROR : SUSPENDED;
             case "paused (I/O error)" -> details.contains("no space") ? NO_SPACE : IO_ERROR;
-            // The helper of 0.2.0-beta5 prints these two instead of details.
-            case "shut off (signal)" -> TERMINATED;
-            case "paused (no space)" -> NO_SPACE;
             default -> state.startsWith("shut off") ? OFF : state.startsWith("paused") ? PAUSED : RUNNING;
         };
     }

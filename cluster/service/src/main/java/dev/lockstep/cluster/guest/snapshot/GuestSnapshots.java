@@ -4,7 +4,6 @@ import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.call.Wanted;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.guest.GuestCatalog;
 import dev.lockstep.cluster.guest.GuestStatus;
@@ -67,10 +66,7 @@ public final class GuestSnapshots implements SnapshotGuests, AutoCloseable {
         Take request = new Take(guest, name, owner, quiesce);
         GuestStatus status = guests.status(view, guest);
         // Only the guest's host can freeze it, and has its latest firmware state.
-        if (status.isStopped()
-                || status.host().equals(host.name())
-                || !view.isOnline(status.host())
-                || Feature.SNAPSHOTS.obstacle(view).isPresent()) {
+        if (status.isStopped() || status.host().equals(host.name()) || !view.isOnline(status.host())) {
             return takeHere(view, request).toGroup();
         }
         SnapshotGroup group = host.call(status.host(), TAKE, request).toGroup();
@@ -79,7 +75,6 @@ public final class GuestSnapshots implements SnapshotGuests, AutoCloseable {
     }
 
     private GuestSnapshot takeHere(ClusterView view, Take request) throws IOException, InterruptedException {
-        Feature.SNAPSHOTS.require(view);
         GuestStatus status = guests.status(view, request.guest());
 
         boolean runsHere = status.isRunning() && status.host().equals(host.name());

@@ -3,7 +3,6 @@ package dev.lockstep.cluster.snapshot.record;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.Sorted;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import java.io.IOException;
@@ -37,7 +36,6 @@ public record Clone(String name, String id, Snapshot source, Set<String> filling
     /// @throws IOException if the snapshot has been deleted
     public static CatalogEdit begin(ClusterView view, VolumeRecord volume, Snapshot source, CatalogEdit edit)
             throws IOException {
-        Feature.SNAPSHOTS.require(view);
         return new SnapshotIndex(view.catalog())
                 .pin(edit, source, volume.id(), new Pin("the clone " + volume.name(), volume.id(), null))
                 .put(CLONES + volume.id(), new Clone(volume.name(), volume.id(), source, Set.copyOf(volume.hosts())));

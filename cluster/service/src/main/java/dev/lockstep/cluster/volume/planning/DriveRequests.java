@@ -30,7 +30,7 @@ import org.slf4j.LoggerFactory;
 /// Keeps this host's [DriveRequest]s: it requests the moves of [DriveRelief], one at a time, gives up automatic
 /// requests that make no progress, and deletes those that have ended. Its fields are used only by its loop.
 ///
-/// Each host relieves its own drives, so that depends neither on the planner's release nor on rebalancing.
+/// Each host relieves its own drives, so that does not depend on rebalancing.
 public final class DriveRequests implements Loop.Step {
     private static final Duration INTERVAL = Duration.ofSeconds(2);
 

@@ -21,8 +21,6 @@ import dev.lockstep.colo.node.Nodes;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.control.command.Command.Nothing;
-import dev.lockstep.qmp.ErrorClass;
-import dev.lockstep.qmp.QmpException;
 import dev.lockstep.runtime.Deadline;
 import dev.lockstep.runtime.Task;
 import java.io.IOException;
@@ -240,15 +238,8 @@ public final class DriveMirror {
 
     private void announceRestart(ClusterView view, VolumeRecord volume) throws IOException, InterruptedException {
         for (String member : view.membership(volume).orElseThrow().inSync()) {
-            try {
-                if (!member.equals(host.name())) {
-                    Nothing _ = host.peers().call(member, AWAIT_RESTART, new Restart(volume.selector(), host.name()));
-                }
-            } catch (QmpException e) {
-                // The primary of an earlier release continues without the replica until it has restarted.
-                if (e.errorClass() != ErrorClass.COMMAND_NOT_FOUND) {
-                    throw e;
-                }
+            if (!member.equals(host.name())) {
+                Nothing _ = host.peers().call(member, AWAIT_RESTART, new Restart(volume.selector(), host.name()));
             }
         }
     }

@@ -1,6 +1,6 @@
 package dev.lockstep.cluster.volume.replica;
 
-import dev.lockstep.cluster.catalog.Feature;
+import dev.lockstep.cluster.catalog.HostVersion;
 import dev.lockstep.cluster.catalog.ReplicaDrive;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.event.ClusterEvent;
@@ -261,8 +261,9 @@ final class LocalReplica {
         failure = null;
     }
 
+    /// Releases of earlier formats would ignore the log after a crash, so it waits until the catalog excludes them.
     private boolean mayUseRedoLog() {
-        return Feature.REDO_LOG.isIn(host.view().catalog().format()) && !clones.isAttached(name);
+        return host.view().catalog().format() >= HostVersion.OLDEST_FORMAT && !clones.isAttached(name);
     }
 
     private Pool.Space spaceAt(Drive drive, VolumeRecord volume, Path file) {
@@ -402,7 +403,7 @@ final class LocalReplica {
                 status.holdsWrites(),
                 waitingFor,
                 resyncs,
-                node.copyStatus().orElse(null),
+                node.copyStatus().orElseThrow(),
                 node.checksumWarning().orElse(null));
     }
 

@@ -11,7 +11,6 @@ import dev.lockstep.runtime.Time;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
-import java.util.Objects;
 import java.util.Optional;
 
 /// Finds the host that keeps reading a volume while no other host uses it, so that the primary role moves there.
@@ -66,11 +65,7 @@ final class ReaderFollowing {
     /// Whether a host has clients that are active, or that may resume their writes.
     private static boolean uses(HostReport report, VolumeRecord volume) {
         HostReport.VolumeReport use = report.volumes().get(volume.id());
-        return use != null
-                && use.clients() > 0
-                && (!Objects.equals(use.writer(), false)
-                        || report.io() == null
-                        || report.io().containsKey(volume.id()));
+        return use != null && use.clients() > 0 && (use.writer() || report.io().containsKey(volume.id()));
     }
 
     /// Returns the reader that a survey has just found, once.

@@ -217,8 +217,7 @@ public final class ReplicaDeletion {
     private boolean hasDiverged(Drive drive, VolumeRecord volume, Optional<HostReport.NodeReport> primary)
             throws IOException, InterruptedException {
         Optional<Lineage> own = drive.lineage(volume).filter(it -> it.stamp() != 0);
-        // A primary of release 0.2.0-beta3 reports neither its copy nor its lineage.
-        if (own.isEmpty() || primary.isEmpty() || primary.get().copy() == null) {
+        if (own.isEmpty() || primary.isEmpty()) {
             return false;
         }
         Lineage theirs = host.peers()

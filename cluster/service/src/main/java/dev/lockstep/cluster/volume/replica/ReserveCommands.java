@@ -9,8 +9,6 @@ import dev.lockstep.cluster.volume.VolumeCalls;
 import dev.lockstep.cluster.volume.VolumeCalls.Granted;
 import dev.lockstep.cluster.volume.VolumeCalls.Named;
 import dev.lockstep.control.command.Command;
-import dev.lockstep.qmp.ErrorClass;
-import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.util.ArrayList;
 import java.util.List;
@@ -57,10 +55,7 @@ public record ReserveCommands(LocalHost host, VolumeWorkers workers) {
                     rooms.put(member, bytes);
                 }
             } catch (IOException e) {
-                boolean older = e instanceof QmpException reply && reply.errorClass() == ErrorClass.COMMAND_NOT_FOUND;
-                warnings.add("on %s: %s"
-                        .formatted(
-                                member, older ? "this needs a newer release; upgrade Lockstep there" : e.getMessage()));
+                warnings.add("on %s: %s".formatted(member, e.getMessage()));
             }
         }
         if (rooms.isEmpty()) {

@@ -2,7 +2,6 @@ package dev.lockstep.cluster.volume.replica;
 
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.volume.VolumeClaim;
 import dev.lockstep.runtime.Deadline;
@@ -69,7 +68,7 @@ public final class StartQueue {
                         .thenComparing(it -> !isInUse(catalog, it.name()))
                         .thenComparing(VolumeRecord::name))
                 .toList();
-        if (volumes.size() > turnsMax && Feature.QUEUED_STARTS.obstacle(view).isEmpty()) {
+        if (volumes.size() > turnsMax) {
             volumes.forEach(it -> stages.put(it.id(), Stage.WAITING));
             waiting.addAll(volumes);
             loop.start();

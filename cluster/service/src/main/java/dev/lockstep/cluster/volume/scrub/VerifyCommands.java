@@ -2,7 +2,6 @@ package dev.lockstep.cluster.volume.scrub;
 
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.host.HostCalls;
 import dev.lockstep.cluster.host.HostReport;
@@ -21,7 +20,6 @@ import dev.lockstep.control.command.Command;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.List;
-import java.util.Optional;
 
 /// The commands that run a step of `volume verify` on a volume's primary.
 public record VerifyCommands(LocalHost host, Scrubber scrubber, VolumeObserver observer) {
@@ -69,22 +67,11 @@ public record VerifyCommands(LocalHost host, Scrubber scrubber, VolumeObserver o
                         new IOException("cannot verify the volume '%s': it has no primary; see `lockstep volume status`"
                                 .formatted(volume.name())));
         String target = primary.facts().membership().primary();
-        Optional<String> older = Feature.PREFERRED_COPY.obstacle(view, List.of(target));
-        if (request.prefer() != null && older.isPresent()) {
-            throw new IOException("cannot repair the volume '%s': %s".formatted(volume.name(), older.get()));
-        }
-        String selector = host.peers().select(target, volume);
-        if (request.repair()
-                && request.prefer() == null
-                && primary.facts().membership().members().size() == 2) {
-            Optional<String> guesses = Feature.REPAIR_BY_CHECKSUM.obstacle(view, List.of(target));
-            if (guesses.isPresent()) {
-                throw new IOException("cannot repair the volume '%s': %s, or pass --prefer HOST"
-                        .formatted(volume.name(), guesses.get()));
-            }
-        }
         return host.peers()
-                .call(target, ON_HOST, new Verify(selector, request.offset(), request.repair(), request.prefer()));
+                .call(
+                        target,
+                        ON_HOST,
+                        new Verify(volume.selector(), request.offset(), request.repair(), request.prefer()));
     }
 
     private Compared verifyHere(Verify request) throws IOException, InterruptedException {

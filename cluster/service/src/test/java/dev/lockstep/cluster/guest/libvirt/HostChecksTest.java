@@ -49,7 +49,7 @@ class HostChecksTest {
     }
 
     private static Definition definition(String xml) {
-        return new Definition("vm", "", "<domain>" + xml + "</domain>", 2L << 30, Set.of(), 30);
+        return new Definition("vm", "", "<domain>" + xml + "</domain>", 2L << 30, Set.of(), 30, Set.of());
     }
 
     @Test
@@ -128,7 +128,7 @@ class HostChecksTest {
                     .on("a");
             List<Definition> guests = IntStream.range(0, 10)
                     .mapToObj(it -> Domains.of("vm" + it, SOCKET, List.of()))
-                    .map(it -> new Definition(it.name(), it.uuid(), it.xml(), 0, Set.of(), 30))
+                    .map(it -> new Definition(it.name(), it.uuid(), it.xml(), 0, Set.of(), 30, Set.of()))
                     .toList();
             DryRuns runs = new DryRuns(libvirt);
             for (int round = 0; round < 12; round++) {

@@ -11,6 +11,7 @@ import dev.lockstep.cluster.advice.Action;
 import dev.lockstep.cluster.advice.Advice;
 import dev.lockstep.cluster.call.Connection;
 import dev.lockstep.cluster.call.Network;
+import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.etcd.EtcdMembers;
 import dev.lockstep.cluster.host.HostConfig;
 import dev.lockstep.cluster.host.LocalHost;
@@ -86,7 +87,8 @@ class SimulatedKeysTest {
                     Storage.of(name, directory.resolve(name + ".drives")),
                     etcd.client(name),
                     nodesWith(server),
-                    this);
+                    this,
+                    _ -> new CatalogEdit());
             members = new EtcdMembers(host);
             local = new LocalKeys(host);
             local.commands().forEach(it -> it.register(server));

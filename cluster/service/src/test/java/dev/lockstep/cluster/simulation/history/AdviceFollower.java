@@ -167,7 +167,7 @@ final class AdviceFollower {
             case ROTATE_KEY -> moves.hosts().rotateKey();
             case COMPLETE_SHUTDOWN, CANCEL_SHUTDOWN -> operator.call(ClusterCalls.CANCEL_SHUTDOWN, Call.NOTHING);
             case RECOVER_VOLUME -> recover(advice);
-            case MOVE_VOLUME -> operator.call(VolumeCalls.MOVE, new VolumeCalls.Move(volume, host.name(), null));
+            case MOVE_VOLUME -> operator.call(VolumeCalls.MOVE, new VolumeCalls.Move(volume, host.name(), null, null));
             case KEEP_ONE_REPLICA -> operator.call(VolumeCalls.SET, new VolumeCalls.Settings(volume, 1L, null, null));
             case REPAIR_VOLUME -> moves.volumes().verify(volume, true, operator.any(repairSources(volume)));
             case RESTORE_VOLUME -> {

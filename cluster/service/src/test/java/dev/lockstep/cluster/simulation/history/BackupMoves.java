@@ -58,7 +58,7 @@ record BackupMoves(Operator operator, Ledger ledger, SnapshotMoves snapshots, Fa
     Target backUp(VolumeRecord volume) throws IOException, InterruptedException {
         String guest = ledger.catalog().guestOf(volume.name()).orElse(null);
         String name = guest == null ? volume.name() : null;
-        schedule(new ScheduleRequest(name, guest, LONG_INTERVAL_SECONDS, 2, 0, 0, 0, 0, "UTC"));
+        schedule(new ScheduleRequest(name, guest, LONG_INTERVAL_SECONDS, 2, 0, 0, 0, 0, "UTC", null));
         Target subject = Target.of(name, guest);
         if (!Operator.within(10, () -> !runs(subject).requested())
                 || runs(subject).failures() > 0) {
@@ -115,7 +115,14 @@ record BackupMoves(Operator operator, Ledger ledger, SnapshotMoves snapshots, Fa
         ScheduleStatus _ = operator.call(
                 BackupCalls.SCHEDULE,
                 new BackupCalls.SetSchedule(
-                        request, destination, false, false, operator.oneIn(2) ? 90L : null, null, operator.oneIn(4)));
+                        request,
+                        destination,
+                        false,
+                        false,
+                        operator.oneIn(2) ? 90L : null,
+                        null,
+                        operator.oneIn(4),
+                        0));
         var _ = operator.call(ScheduleCalls.RUN, new ScheduleCalls.Run(Schedule.BACKUP, null, null, operator.oneIn(3)));
         Time.sleep(Duration.ofSeconds(operator.below(4)));
     }

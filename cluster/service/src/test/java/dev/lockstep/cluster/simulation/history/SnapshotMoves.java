@@ -93,7 +93,7 @@ record SnapshotMoves(Operator operator, Ledger ledger, VolumeMoves volumes, Gues
         Snapshot _ = take(volume);
         volumes.write(volume);
         var _ = operator.call(
-                VolumeCalls.MOVE, new VolumeCalls.Move(volume.name(), operator.any(volume.hosts()), null));
+                VolumeCalls.MOVE, new VolumeCalls.Move(volume.name(), operator.any(volume.hosts()), null, null));
     }
 
     /// The hosts' transactions conflict, and each must still have its effect.
@@ -112,7 +112,7 @@ record SnapshotMoves(Operator operator, Ledger ledger, VolumeMoves volumes, Gues
         String volume =
                 operator.oneIn(4) ? null : operator.any(ledger.dataVolumes()).name();
         String guest = volume == null ? null : ledger.catalog().guestOf(volume).orElse(null);
-        return new ScheduleRequest(guest == null ? volume : null, guest, 60, 2, 0, 0, 0, 0, "UTC");
+        return new ScheduleRequest(guest == null ? volume : null, guest, 60, 2, 0, 0, 0, 0, "UTC", null);
     }
 
     private ScheduleCalls.Selection anySelection() throws IOException, InterruptedException {
@@ -201,7 +201,7 @@ record SnapshotMoves(Operator operator, Ledger ledger, VolumeMoves volumes, Gues
         Snapshot snapshot = anyOfBlocks();
         VolumeRecord volume = ledger.view().volume(snapshot.volume());
         VolumeStatus _ = operator.call(
-                VolumeCalls.MOVE, new VolumeCalls.Move(volume.name(), operator.any(volume.hosts()), null));
+                VolumeCalls.MOVE, new VolumeCalls.Move(volume.name(), operator.any(volume.hosts()), null, null));
         Time.sleep(Duration.ofMillis(operator.below(10_000)));
         delete(snapshot);
     }
@@ -218,7 +218,7 @@ record SnapshotMoves(Operator operator, Ledger ledger, VolumeMoves volumes, Gues
                 values,
                 () -> operator.call(
                         SnapshotCalls.REVERT,
-                        new SnapshotCalls.Revert(name(snapshot), snapshot.guest() != null, false)));
+                        new SnapshotCalls.Revert(name(snapshot), snapshot.guest() != null, false, null)));
     }
 
     /// A revert is hardly ever under way between two commands, so this shows that a rejection changes nothing.
@@ -226,7 +226,8 @@ record SnapshotMoves(Operator operator, Ledger ledger, VolumeMoves volumes, Gues
         Snapshot snapshot = anyOfBlocks();
         try {
             var _ = operator.call(
-                    SnapshotCalls.REVERT, new SnapshotCalls.Revert(name(snapshot), snapshot.guest() != null, true));
+                    SnapshotCalls.REVERT,
+                    new SnapshotCalls.Revert(name(snapshot), snapshot.guest() != null, true, null));
         } catch (QmpException e) {
             operator.log("rejected: %s", e.description());
         }
@@ -237,7 +238,8 @@ record SnapshotMoves(Operator operator, Ledger ledger, VolumeMoves volumes, Gues
         String name = volumes.newName();
         ledger.expect(name, ledger.of(source).values());
         var _ = operator.call(
-                VolumeCalls.CLONE, new VolumeCalls.CloneVolume(name, source.volume() + "@" + source.id(), null, null));
+                VolumeCalls.CLONE,
+                new VolumeCalls.CloneVolume(name, source.volume() + "@" + source.id(), null, null, null));
         volumes.expect(name, "the clone exists", _ -> true);
     }
 

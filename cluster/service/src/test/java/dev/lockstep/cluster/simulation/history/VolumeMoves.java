@@ -72,7 +72,8 @@ record VolumeMoves(Operator operator, Ledger ledger) {
     void create(String name, int replicas) throws IOException, InterruptedException {
         ledger.expect(name, Contents.zeroes());
         VolumeStatus created = operator.call(
-                VolumeCalls.CREATE, new VolumeCalls.Create(name, Operator.VOLUME_BYTES, (long) replicas, false));
+                VolumeCalls.CREATE,
+                new VolumeCalls.Create(name, Operator.VOLUME_BYTES, (long) replicas, false, null, null, null));
         expect(name, "the volume exists", it -> it.id().equals(created.id()) && it.replicas() == replicas);
     }
 
@@ -92,7 +93,7 @@ record VolumeMoves(Operator operator, Ledger ledger) {
         operator.run(
                 host,
                 "import " + name,
-                client -> client.create(name, Operator.VOLUME_BYTES, 0, export -> {
+                client -> client.create(new VolumeCalls.Demand(name, 0, Operator.VOLUME_BYTES, 0), null, export -> {
                     try (BlockDevice device = host.network().open(RemoteOptions.of(export))) {
                         for (int block = 0; block < Contents.BLOCKS; block++) {
                             Contents.store(device, block, value);
@@ -150,7 +151,8 @@ record VolumeMoves(Operator operator, Ledger ledger) {
                 new VolumeCalls.Move(
                         volume.name(),
                         from,
-                        operator.oneIn(2) ? null : operator.anyHost().name()));
+                        operator.oneIn(2) ? null : operator.anyHost().name(),
+                        null));
         Invariant.EFFECT.require(
                 moving.members().stream().noneMatch(it -> it.host().equals(from) && !it.leaving())
                         || DriveMoves.changesDrive(operator.ledger().refresh().catalog(), from, volume, before),

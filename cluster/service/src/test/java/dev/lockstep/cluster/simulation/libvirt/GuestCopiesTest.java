@@ -53,7 +53,7 @@ import org.junit.jupiter.api.Test;
 /// The snapshots, clones and backups of a guest.
 @Slow
 class GuestCopiesTest {
-    private static final SnapshotCalls.Revert REVERT = new SnapshotCalls.Revert("vm1@good", true, false);
+    private static final SnapshotCalls.Revert REVERT = new SnapshotCalls.Revert("vm1@good", true, false, null);
 
     /// Takes a quiesced snapshot of the word `good`, and then stores `mistake`.
     private static void snapshotAndChange(GuestSite site) throws IOException, InterruptedException {
@@ -109,7 +109,7 @@ class GuestCopiesTest {
             for (Task.Action step : List.<Task.Action>of(
                     () -> site.call(SnapshotCalls.REVERT, REVERT),
                     () -> site.call(SnapshotCalls.REVERT, REVERT),
-                    () -> site.call(SnapshotCalls.REVERT, new SnapshotCalls.Revert("vm1-vda@good", false, false)),
+                    () -> site.call(SnapshotCalls.REVERT, new SnapshotCalls.Revert("vm1-vda@good", false, false, null)),
                     () -> restore(site, true),
                     () -> restoreFirstDisk(site))) {
                 site.stop(VM);
@@ -288,7 +288,7 @@ class GuestCopiesTest {
             site.call(
                     ScheduleCalls.SET_SNAPSHOTS,
                     new ScheduleCalls.SetSnapshots(
-                            new ScheduleRequest(null, null, 86_400, 1, 0, 0, 0, 0, "UTC"), false));
+                            new ScheduleRequest(null, null, 86_400, 1, 0, 0, 0, 0, "UTC", null), false));
             await(() -> snapshots(site).size() == 4);
             site.call(GuestCalls.CREATE, new GuestCalls.Create(VM, xml, false, 30, false, 0));
             await(() -> snapshots(site).stream().allMatch(it -> it.guest() != null));
@@ -307,7 +307,7 @@ class GuestCopiesTest {
     void the_retention_of_backups_follows_a_volume_into_its_guest_and_spares_a_namesake() throws IOException {
         GuestSite.runEmpty(site -> {
             String xml = site.prepare(VM).xml();
-            schedule(site, new ScheduleRequest(null, null, 86_400, 2, 0, 0, 0, 0, "UTC"));
+            schedule(site, new ScheduleRequest(null, null, 86_400, 2, 0, 0, 0, 0, "UTC", null));
             backUp(site);
             backUp(site);
             Location former = Location.parse(site.site.shared() + "/volumes/vm1-vda", null);
@@ -323,7 +323,7 @@ class GuestCopiesTest {
             backUp(site);
             assertEquals(List.of(), Repository.readManifest(former).backups());
 
-            ScheduleRequest own = new ScheduleRequest(null, VM, 86_400, 1, 0, 0, 0, 0, "UTC");
+            ScheduleRequest own = new ScheduleRequest(null, VM, 86_400, 1, 0, 0, 0, 0, "UTC", null);
             schedule(site, own);
             List<Manifest.Backup> first = backups(site);
             site.call(GuestCalls.REMOVE, new GuestCalls.Remove(VM, false, GuestSite.WAIT_SECONDS));
@@ -342,7 +342,7 @@ class GuestCopiesTest {
     @Test
     void a_schedule_that_cannot_freeze_takes_a_labelled_copy_and_warns() throws IOException {
         GuestSite.run(site -> {
-            ScheduleRequest request = new ScheduleRequest(null, VM, 20, 99, 0, 0, 0, 0, "UTC");
+            ScheduleRequest request = new ScheduleRequest(null, VM, 20, 99, 0, 0, 0, 0, "UTC", null);
             String destination =
                     RecordJson.text(new Destination(site.site.shared().toString(), null, null));
             // The agent rejects a second freeze.
@@ -353,7 +353,7 @@ class GuestCopiesTest {
                             SnapshotCalls.CREATE, new SnapshotCalls.Create(List.of("vm1@manual"), true, true, false)));
             site.call(
                     BackupCalls.SCHEDULE,
-                    new BackupCalls.SetSchedule(request, destination, false, true, 0L, null, false));
+                    new BackupCalls.SetSchedule(request, destination, false, true, 0L, null, false, 0));
             site.call(ScheduleCalls.SET_SNAPSHOTS, new ScheduleCalls.SetSnapshots(request, true));
             await(() -> site.ask(ClusterClient::status).attention().stream()
                             .filter(it -> it.contains("is only crash-consistent"))
@@ -385,7 +385,7 @@ class GuestCopiesTest {
             site.call(
                     ScheduleCalls.SET_SNAPSHOTS,
                     new ScheduleCalls.SetSnapshots(
-                            new ScheduleRequest(null, null, 86_400, 9, 0, 0, 0, 0, "UTC"), false));
+                            new ScheduleRequest(null, null, 86_400, 9, 0, 0, 0, 0, "UTC", null), false));
             site.call(GuestCalls.CLONE, new GuestCalls.CloneGuest("clone", REVERT.name()));
             try (Repository repository = open(site);
                     ClusterClient client = site.charlie.client()) {
@@ -461,7 +461,7 @@ class GuestCopiesTest {
 
     /// Sets a schedule for the guest's backups, and waits for the first one.
     static void schedule(GuestSite site, long seconds) throws IOException, InterruptedException {
-        schedule(site, new ScheduleRequest(null, VM, seconds, 99, 0, 0, 0, 0, "UTC"));
+        schedule(site, new ScheduleRequest(null, VM, seconds, 99, 0, 0, 0, 0, "UTC", null));
         await(() -> !backups(site).isEmpty());
     }
 
@@ -476,7 +476,8 @@ class GuestCopiesTest {
                         false,
                         null,
                         null,
-                        false));
+                        false,
+                        0));
     }
 
     private static Repository open(GuestSite site) throws IOException {

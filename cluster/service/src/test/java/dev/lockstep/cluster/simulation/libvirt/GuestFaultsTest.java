@@ -56,7 +56,7 @@ class GuestFaultsTest {
         GuestSite.run(site -> {
             if (site.ask(client -> client.create("data", GuestSite.VOLUME_BYTES, 2)).members().stream()
                     .noneMatch(it -> it.host().equals("alpha"))) {
-                var _ = site.ask(client -> client.move("data", "bravo", "alpha"));
+                var _ = site.ask(client -> client.move("data", "bravo", "alpha", null));
             }
             site.awaitHealthy();
             site.call(ClusterCalls.SET, new ClusterCalls.Settings(5L, null, null, null, null, null));

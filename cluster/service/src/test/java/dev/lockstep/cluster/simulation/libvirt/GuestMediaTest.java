@@ -141,7 +141,7 @@ class GuestMediaTest {
     void a_backup_brings_the_image_back_and_outlasts_its_ejection_no_longer_than_others() throws IOException {
         GuestSite.runEmpty(site -> {
             String volume = add(site);
-            GuestCopiesTest.schedule(site, new ScheduleRequest(null, null, 86_400, 1, 0, 0, 0, 0, "UTC"));
+            GuestCopiesTest.schedule(site, new ScheduleRequest(null, null, 86_400, 1, 0, 0, 0, 0, "UTC", null));
             GuestCopiesTest.backUp(site);
             GuestCopiesTest.backUp(site);
             assertFalse(Files.exists(site.site.shared().resolve("volumes/" + volume)));
@@ -195,7 +195,7 @@ class GuestMediaTest {
         site.awaitHealthy();
         String holder = site.ask(it -> it.volume(volume)).members().getFirst().host();
         if (!holder.equals(host)) {
-            var _ = site.ask(it -> it.move(volume, holder, host));
+            var _ = site.ask(it -> it.move(volume, holder, host, null));
             site.awaitHealthy();
         }
     }
@@ -219,7 +219,7 @@ class GuestMediaTest {
             confine(site, volume, "bravo");
             site.stop(VM);
             site.bravo.stop();
-            GuestCopiesTest.schedule(site, new ScheduleRequest(null, VM, 86_400, 1, 0, 0, 0, 0, "UTC"));
+            GuestCopiesTest.schedule(site, new ScheduleRequest(null, VM, 86_400, 1, 0, 0, 0, 0, "UTC", null));
             await(() ->
                     site.ask(ClusterClient::status).attention().toString().contains("lacks the ISO image " + volume));
             assertEquals(4, GuestCopiesTest.backups(site).getLast().disks().size());
@@ -244,7 +244,7 @@ class GuestMediaTest {
             String volume = add(site);
             confine(site, volume, "bravo");
             site.stop(VM);
-            GuestCopiesTest.schedule(site, new ScheduleRequest(null, VM, 86_400, 2, 0, 0, 0, 0, "UTC"));
+            GuestCopiesTest.schedule(site, new ScheduleRequest(null, VM, 86_400, 2, 0, 0, 0, 0, "UTC", null));
             GuestCopiesTest.backUp(site);
             Files.delete(site.site.shared().resolve("guests/vm1").resolve(Manifest.fileName(2, volume)));
             site.bravo.stop();

@@ -7,12 +7,8 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.Slow;
 import dev.lockstep.cluster.ClusterClient;
-import dev.lockstep.cluster.catalog.CatalogEdit;
-import dev.lockstep.cluster.catalog.CatalogStore;
-import dev.lockstep.cluster.catalog.HostVersion;
 import dev.lockstep.cluster.guest.GuestCalls;
 import dev.lockstep.cluster.guest.GuestHandover;
-import dev.lockstep.cluster.guest.GuestPolicy;
 import dev.lockstep.cluster.simulation.SimulatedHost;
 import dev.lockstep.cluster.simulation.Site;
 import dev.lockstep.runtime.Time;
@@ -189,25 +185,6 @@ class GuestPlacementTest {
             site.alpha.start();
             setHosts(site);
             site.migrate(VM, "bravo");
-        });
-    }
-
-    @Test
-    void a_guest_is_restored_without_its_limit_while_a_host_has_an_earlier_release() throws IOException {
-        GuestSite.run(site -> {
-            site.call(GuestCalls.SET, new GuestCalls.Change(VM, 2L, null, null, List.of("alpha", "charlie")));
-            GuestCopiesTest.schedule(site, 86_400);
-            site.stop(VM);
-            site.call(GuestCalls.REMOVE, new GuestCalls.Remove(VM, false, GuestSite.WAIT_SECONDS));
-            site.bravo.stop();
-            try (CatalogStore store = new CatalogStore(site.site.etcd().client("alpha"), "alpha")) {
-                var _ = store.refresh();
-                var _ = store.update(_ -> new CatalogEdit().put("versions/bravo", new HostVersion("earlier", 2)));
-            }
-            GuestCopiesTest.restore(site, true);
-            assertEquals(
-                    new GuestPolicy(2, 0, List.of(), List.of()), site.status(VM).policy());
-            site.bravo.start();
         });
     }
 

@@ -109,7 +109,7 @@ class LiveImportTest {
             GuestCalls.Stop stop = new GuestCalls.Stop(VM, false, GuestSite.WAIT_SECONDS);
             assertEquals(
                     List.of(), site.ask(it -> it.call(GuestCalls.STOP, stop)).notes());
-            site.call(SnapshotCalls.REVERT, new SnapshotCalls.Revert("vm1@good", true, false));
+            site.call(SnapshotCalls.REVERT, new SnapshotCalls.Revert("vm1@good", true, false, null));
             site.start(VM);
             site.awaitBoot(VM, 2).assertHas("good");
             site.awaitStatus(VM, it -> it.notes().isEmpty());

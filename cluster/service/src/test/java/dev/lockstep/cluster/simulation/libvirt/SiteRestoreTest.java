@@ -74,7 +74,7 @@ class SiteRestoreTest {
     }
 
     private static void backUpAll(GuestSite site) throws IOException, InterruptedException {
-        GuestCopiesTest.schedule(site, new ScheduleRequest(null, null, 86_400, 9, 0, 0, 0, 0, "UTC"));
+        GuestCopiesTest.schedule(site, new ScheduleRequest(null, null, 86_400, 9, 0, 0, 0, 0, "UTC", null));
         GuestCopiesTest.backUp(site);
         site.call(ScheduleCalls.REMOVE, new ScheduleCalls.Selection(Schedule.BACKUP, null, null));
         await(() -> GuestCopiesTest.snapshots(site).isEmpty());
@@ -148,15 +148,15 @@ class SiteRestoreTest {
             site.createVolume("data");
             addGuest(site, VM, "root");
             for (ScheduleRequest request : List.of(
-                    new ScheduleRequest(null, null, 86_400, 0, 0, 7, 0, 0, "UTC"),
+                    new ScheduleRequest(null, null, 86_400, 0, 0, 7, 0, 0, "UTC", null),
                     new ScheduleRequest("data", null, 3600, 2, 3, 4, 5, 6, "Europe/Berlin", "02:30"),
-                    new ScheduleRequest(null, VM, 7200, 1, 0, 0, 0, 0, "UTC"))) {
+                    new ScheduleRequest(null, VM, 7200, 1, 0, 0, 0, 0, "UTC", null))) {
                 site.call(
                         ScheduleCalls.SET_SNAPSHOTS, new ScheduleCalls.SetSnapshots(request, request.guest() != null));
             }
             site.call(ClusterCalls.SET, new ClusterCalls.Settings(900L, 0L, 2L << 20, null, false, null));
             List<Schedule> saved = snapshotSchedules(site);
-            GuestCopiesTest.schedule(site, new ScheduleRequest(null, null, 86_400, 9, 0, 0, 0, 0, "UTC"));
+            GuestCopiesTest.schedule(site, new ScheduleRequest(null, null, 86_400, 9, 0, 0, 0, 0, "UTC", null));
             GuestCopiesTest.backUp(site);
             site.call(ScheduleCalls.REMOVE, new ScheduleCalls.Selection(Schedule.BACKUP, null, null));
             site.call(ScheduleCalls.REMOVE, new ScheduleCalls.Selection(Schedule.SNAPSHOT, null, null));
@@ -187,7 +187,7 @@ class SiteRestoreTest {
                 assertTrue(lines.toString().contains(command), lines::toString);
             }
             assertEquals(List.of(Problem.Severity.NOTICE), restoreProblems(site));
-            GuestCopiesTest.schedule(site, new ScheduleRequest(null, null, 86_400, 9, 0, 0, 0, 0, "UTC"));
+            GuestCopiesTest.schedule(site, new ScheduleRequest(null, null, 86_400, 9, 0, 0, 0, 0, "UTC", null));
             await(() -> restoreProblems(site).isEmpty());
         });
     }
@@ -350,7 +350,6 @@ class SiteRestoreTest {
             deleteAll(site);
             site.alpha.occupy(64L << 20);
             await(() -> site.ask(it -> it.planSpace(List.of(new VolumeCalls.Demand("any", 0, 1 << 20, 3)), true))
-                    .orElseThrow()
                     .replicas()
                     .containsValue(2));
 

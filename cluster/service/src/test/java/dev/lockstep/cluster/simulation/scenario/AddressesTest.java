@@ -12,9 +12,6 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
 import dev.lockstep.cluster.access.KeyRecord;
-import dev.lockstep.cluster.catalog.CatalogEdit;
-import dev.lockstep.cluster.catalog.CatalogStore;
-import dev.lockstep.cluster.catalog.HostVersion;
 import dev.lockstep.cluster.claim.ClaimedDisk;
 import dev.lockstep.cluster.procedure.RotationProcedure;
 import dev.lockstep.cluster.setup.AddressChange;
@@ -252,7 +249,7 @@ class AddressesTest {
 
     @Slow
     @Test
-    void a_mount_a_rotation_and_an_earlier_release_prevent_a_change() throws IOException {
+    void a_mount_and_a_rotation_prevent_a_change() throws IOException {
         run(3, true, cluster -> {
             var _ = cluster.create(3);
             SimulatedHost bravo = cluster.site().host("bravo");
@@ -266,14 +263,6 @@ class AddressesTest {
             var _ = await(() -> KeyRecord.of(bravo.catalog()), Optional::isPresent);
             assertRejected("the key is being replaced", () -> bravo.addresses().change("bravo:10900", true));
             var _ = rotation.await();
-
-            cluster.site().host("charlie").stop();
-            try (CatalogStore store = new CatalogStore(cluster.site().etcd().client("alpha"), "alpha")) {
-                var _ = store.refresh();
-                var _ = store.update(_ -> new CatalogEdit().put("versions/charlie", new HostVersion("earlier", 3)));
-            }
-            assertRejected(
-                    "needs a newer release on charlie", () -> bravo.addresses().change("bravo:10900", true));
         });
     }
 }

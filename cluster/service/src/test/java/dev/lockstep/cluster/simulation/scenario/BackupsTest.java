@@ -74,7 +74,8 @@ class BackupsTest {
                             false,
                             verifySeconds,
                             1L << 20,
-                            takeOver));
+                            takeOver,
+                            0));
             var _ = await(this::runs, it -> it.lastSuccess() != null);
             return status;
         }
@@ -176,7 +177,7 @@ class BackupsTest {
     }
 
     private static ScheduleRequest request(int keepLast) {
-        return new ScheduleRequest(VOLUME, null, INTERVAL_SECONDS, keepLast, 0, 0, 0, 0, "UTC");
+        return new ScheduleRequest(VOLUME, null, INTERVAL_SECONDS, keepLast, 0, 0, 0, 0, "UTC", null);
     }
 
     static void run(Scenario scenario) throws IOException {
@@ -409,7 +410,7 @@ class BackupsTest {
 
             String kept = VOLUME + "@"
                     + backups.snapshots(Snapshot.Owner.USER).getFirst().name();
-            var _ = backups.client.call(SnapshotCalls.REVERT, new SnapshotCalls.Revert(kept, false, false));
+            var _ = backups.client.call(SnapshotCalls.REVERT, new SnapshotCalls.Revert(kept, false, false, null));
             try (BlockDevice disk = backups.cluster.open("bravo")) {
                 VolumeSite.assertWritten(disk, 1);
             }

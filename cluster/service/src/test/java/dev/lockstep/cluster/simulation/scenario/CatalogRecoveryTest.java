@@ -59,7 +59,7 @@ class CatalogRecoveryTest {
         VolumeSite.run(3, cluster -> {
             var _ = cluster.create(3);
             EtcdStore.Snapshot backup = cluster.site().etcd().snapshot();
-            cluster.on("alpha").delete(VOLUME);
+            cluster.on("alpha").delete(VOLUME, false);
             crashAllAndEmptyAlpha(cluster);
             cluster.site().etcd().restore(backup);
             cluster.start("alpha");

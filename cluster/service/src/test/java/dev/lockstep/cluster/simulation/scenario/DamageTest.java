@@ -44,7 +44,7 @@ class DamageTest {
     void a_move_repairs_the_primary_before_it_copies() throws IOException {
         VolumeSite.run(4, cluster -> {
             String leaving = createDamaged(cluster, 3).getLast();
-            VolumeStatus _ = cluster.on(leaving).move(VOLUME, leaving, null);
+            VolumeStatus _ = cluster.on(leaving).move(VOLUME, leaving, null, null);
             assertEndsIntact(cluster, leaving);
         });
     }
@@ -139,7 +139,7 @@ class DamageTest {
             List<String> hosts = createDamaged(cluster, 2);
             String bad = hosts.getFirst();
             String good = hosts.getLast();
-            VolumeStatus _ = cluster.on(bad).move(VOLUME, good, null);
+            VolumeStatus _ = cluster.on(bad).move(VOLUME, good, null, null);
             cluster.awaitAttention(bad, "its replicas differ");
             cluster.kill(good);
             cluster.awaitAttention(bad, "only one is in sync");

@@ -10,9 +10,6 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.Slow;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.ClusterStatus;
-import dev.lockstep.cluster.catalog.CatalogEdit;
-import dev.lockstep.cluster.catalog.CatalogStore;
-import dev.lockstep.cluster.catalog.HostVersion;
 import dev.lockstep.cluster.report.ProblemKind;
 import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.snapshot.SnapshotCalls;
@@ -37,14 +34,14 @@ class DegradedCreationTest {
             cluster.kill("charlie");
             ClusterClient client = cluster.on("alpha");
             var _ = client.create("empty", VOLUME_BYTES, 0);
-            var _ = client.create("image", VOLUME_BYTES, 3, export -> {
+            var _ = client.create(new VolumeCalls.Demand("image", 0, VOLUME_BYTES, 3), null, export -> {
                 try (BlockDevice disk = cluster.site().host("alpha").network().open(RemoteOptions.of(export))) {
                     VolumeSite.write(disk, 1);
                 }
             });
             var _ = client.call(
                     SnapshotCalls.CREATE, new SnapshotCalls.Create(List.of("image@a"), false, false, false));
-            var _ = client.call(VolumeCalls.CLONE, new VolumeCalls.CloneVolume(VOLUME, "image@a", null, null));
+            var _ = client.call(VolumeCalls.CLONE, new VolumeCalls.CloneVolume(VOLUME, "image@a", null, null, null));
             try (BlockDevice disk = cluster.open("bravo")) {
                 VolumeSite.write(disk, 2);
             }
@@ -102,19 +99,6 @@ class DegradedCreationTest {
             }
             cluster.start(hosts.get(lost));
             var _ = cluster.awaitVolume(survivor, VolumeStatus::settled);
-        });
-    }
-
-    @Test
-    void an_earlier_release_prevents_a_start_with_two_of_three_replicas() throws IOException {
-        VolumeSite.run(3, cluster -> {
-            cluster.site().host("charlie").stop();
-            try (CatalogStore store = new CatalogStore(cluster.site().etcd().client("alpha"), "alpha")) {
-                var _ = store.refresh();
-                var _ = store.update(_ -> new CatalogEdit().put("versions/charlie", new HostVersion("earlier", 3)));
-            }
-            assertRejected("needs a newer release on charlie", () -> cluster.create(3));
-            assertEquals(2, cluster.create(2).size());
         });
     }
 

@@ -91,13 +91,13 @@ class DriveClassesTest {
             addSsds(cluster, "bravo", "charlie");
             assertRejected("lower --replicas", () -> create(cluster, VOLUME, 3));
             assertEquals(Set.of("bravo", "charlie"), members(create(cluster, VOLUME, 2)));
-            assertRejected("no usable drive of the class ssd", () -> client.move(VOLUME, "bravo", "alpha"));
+            assertRejected("no usable drive of the class ssd", () -> client.move(VOLUME, "bravo", "alpha", null));
             assertRejected("choose another class", () -> setClass(cluster, "nvme"));
             assertRejected("free in its drive", () -> client.resize(VOLUME, 100L << 20));
             assertRejected("free in its drive", () -> client.create("large", 100L << 20, 1));
 
             var _ = client.call(SnapshotCalls.CREATE, new SnapshotCalls.Create(List.of("vm1@a"), false, false, false));
-            var _ = client.call(VolumeCalls.CLONE, new VolumeCalls.CloneVolume("copy", "vm1@a", null, null));
+            var _ = client.call(VolumeCalls.CLONE, new VolumeCalls.CloneVolume("copy", "vm1@a", null, null, null));
             assertEquals("ssd", client.volume("copy").driveClass());
             awaitOnSsds(cluster, 4);
 

@@ -337,8 +337,10 @@ class DriveRecoveryTest {
             }
             SimulatedPool second = beginMove(cluster, "alpha");
             Task<?> running = Task.<Object>start(operation, () -> switch (operation) {
-                case "revert" -> client.call(SnapshotCalls.REVERT, new SnapshotCalls.Revert("vm1@a", false, false));
-                case "clone" -> client.call(VolumeCalls.CLONE, new VolumeCalls.CloneVolume("vm2", "vm1@a", null, null));
+                case "revert" ->
+                    client.call(SnapshotCalls.REVERT, new SnapshotCalls.Revert("vm1@a", false, false, null));
+                case "clone" ->
+                    client.call(VolumeCalls.CLONE, new VolumeCalls.CloneVolume("vm2", "vm1@a", null, null, null));
                 case "scrub" -> client.call(VolumeCalls.VERIFY, new VolumeCalls.Verify(VOLUME, 0, true, null));
                 default -> RotationProcedure.rotate(client, () -> cluster.on("bravo"), _ -> {});
             });

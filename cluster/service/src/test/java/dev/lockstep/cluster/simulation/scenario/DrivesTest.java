@@ -391,8 +391,10 @@ class DrivesTest {
             assertRejected(
                     "has room for 0",
                     () -> client.planSpace(List.of(new VolumeCalls.Demand(VOLUME, VOLUME_BYTES, 0, 0)), false));
-            assertTrue(client.planSpace(List.of(new VolumeCalls.Demand("new", VOLUME_BYTES, VOLUME_BYTES, 1)), false)
-                    .isPresent());
+            assertEquals(
+                    Map.of("new", 1),
+                    client.planSpace(List.of(new VolumeCalls.Demand("new", VOLUME_BYTES, VOLUME_BYTES, 1)), false)
+                            .replicas());
         });
     }
 

@@ -39,8 +39,10 @@ class HostLossTest {
             cluster.site().host(hosts.getFirst()).powerOff();
             Object _ = switch (operation) {
                 case SNAPSHOT -> takeSnapshot(client, VOLUME + "@after");
-                case REVERT -> client.call(SnapshotCalls.REVERT, new SnapshotCalls.Revert(SNAPSHOT, false, false));
-                case CLONE -> client.call(VolumeCalls.CLONE, new VolumeCalls.CloneVolume("vm2", SNAPSHOT, null, null));
+                case REVERT ->
+                    client.call(SnapshotCalls.REVERT, new SnapshotCalls.Revert(SNAPSHOT, false, false, null));
+                case CLONE ->
+                    client.call(VolumeCalls.CLONE, new VolumeCalls.CloneVolume("vm2", SNAPSHOT, null, null, null));
             };
             try (BlockDevice disk = cluster.open(hosts.getLast())) {
                 assertWritten(disk, 1);

@@ -117,7 +117,7 @@ class HostsTest {
                 cluster.site().topology().setCut("bravo", SimulatedEtcd.EXTERNAL, true);
                 cluster.awaitAttention("alpha", "host bravo responds, but has no lease");
                 assertRejected(
-                        "it has clients on bravo", () -> cluster.on("alpha").delete(VOLUME));
+                        "it has clients on bravo", () -> cluster.on("alpha").delete(VOLUME, false));
                 write(disk, 2);
             }
         });

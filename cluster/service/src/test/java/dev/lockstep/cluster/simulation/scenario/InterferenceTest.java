@@ -228,7 +228,7 @@ class InterferenceTest {
                                     .call(VolumeCalls.VERIFY, new VolumeCalls.Verify(VOLUME, 0, false, null))
                                     .differing()),
                     it -> {
-                        survivor(it).delete(VOLUME);
+                        survivor(it).delete(VOLUME, false);
                         assertFalse(survivor(it).status().volumes().stream()
                                 .anyMatch(volume -> volume.name().equals(VOLUME)));
                     });
@@ -294,7 +294,7 @@ class InterferenceTest {
             ClusterClient client = cluster.on(hosts.get(0));
             cluster.kill(hosts.get(2));
             Task<Boolean> deletion = Task.start("delete", () -> {
-                client.delete(VOLUME);
+                client.delete(VOLUME, false);
                 return true;
             });
             Time.sleep(Duration.ofSeconds(1));

@@ -57,7 +57,7 @@ class ManyVolumesTest {
             for (int move = 0; move < MOVES; move++) {
                 String from = Objects.requireNonNull(volume.primary());
                 Set<String> before = members(volume);
-                VolumeStatus _ = client.move(VOLUME, from, null);
+                VolumeStatus _ = client.move(VOLUME, from, null, null);
                 volume = cluster.awaitVolume(
                         "alpha", it -> it.settled() && !members(it).contains(from));
                 String to = members(volume).stream()
@@ -164,7 +164,8 @@ class ManyVolumesTest {
             String iso = new MediaVolumes(client, cluster.site().host("alpha").network(), _ -> {})
                     .obtain("tools.iso", digest, VOLUME_BYTES, 3, _ -> {});
             // The clone is last in the queue, so its reads cannot start the source.
-            var _ = client.call(VolumeCalls.CLONE, new VolumeCalls.CloneVolume("vm2", VOLUME + "@first", null, null));
+            var _ = client.call(
+                    VolumeCalls.CLONE, new VolumeCalls.CloneVolume("vm2", VOLUME + "@first", null, null, null));
             cluster.kill("alpha", "bravo", "charlie");
             cluster.start("alpha");
             ClusterClient restarted = cluster.on("alpha");

@@ -331,7 +331,8 @@ class MountsTest {
 
             var _ = alpha.call(
                     ScheduleCalls.SET_SNAPSHOTS,
-                    new ScheduleCalls.SetSnapshots(new ScheduleRequest(VOLUME, null, 20, 1, 0, 0, 0, 0, "UTC"), true));
+                    new ScheduleCalls.SetSnapshots(
+                            new ScheduleRequest(VOLUME, null, 20, 1, 0, 0, 0, 0, "UTC", null), true));
             Task.Work<List<Boolean>> quiesced =
                     () -> Stream.of(alpha.call(SnapshotCalls.LIST, new SnapshotCalls.Listing(VOLUME, false)))
                             .map(it -> it.quiesced())
@@ -349,10 +350,10 @@ class MountsTest {
             ClusterClient bravo = cluster.on("bravo");
             String repository = RecordJson.text(
                     new Destination(cluster.site().shared().resolve("backups").toString(), null, null));
-            ScheduleRequest hourly = new ScheduleRequest(VOLUME, null, 3600, 1, 0, 0, 0, 0, "UTC");
+            ScheduleRequest hourly = new ScheduleRequest(VOLUME, null, 3600, 1, 0, 0, 0, 0, "UTC", null);
             var _ = bravo.call(
                     BackupCalls.SCHEDULE,
-                    new BackupCalls.SetSchedule(hourly, repository, false, true, null, null, false));
+                    new BackupCalls.SetSchedule(hourly, repository, false, true, null, null, false, 0));
             var _ = await(
                     () -> bravo.status().schedules().getFirst().runs().getFirst(), it -> it.lastSuccess() != null);
             assertTrue(bravo.call(SnapshotCalls.LIST, new SnapshotCalls.Listing(VOLUME, false))[0].quiesced());

@@ -67,7 +67,7 @@ class PrimaryRoleTest {
                     .findFirst()
                     .orElseThrow();
             for (String leaving : hosts.reversed()) {
-                VolumeStatus volume = client.move(VOLUME, leaving, free);
+                VolumeStatus volume = client.move(VOLUME, leaving, free, null);
                 while (members(volume).contains(leaving) || !volume.settled()) {
                     Time.sleep(Duration.ofMillis(2));
                     assertEquals(List.of(), client.status().attention());
@@ -115,7 +115,7 @@ class PrimaryRoleTest {
                 .findFirst()
                 .orElseThrow();
         var client = cluster.on("alpha");
-        VolumeStatus volume = client.move(VOLUME, hosts.getFirst(), free);
+        VolumeStatus volume = client.move(VOLUME, hosts.getFirst(), free, null);
         while (members(volume).contains(hosts.getFirst())) {
             Deadline deadline = Deadline.after(Duration.ofSeconds(4));
             volume = client.status().volumes().getFirst();

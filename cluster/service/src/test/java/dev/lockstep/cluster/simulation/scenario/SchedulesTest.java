@@ -26,6 +26,7 @@ import dev.lockstep.cluster.simulation.scenario.BackupsTest.Backups;
 import dev.lockstep.cluster.snapshot.SnapshotCalls;
 import dev.lockstep.cluster.snapshot.record.Snapshot;
 import dev.lockstep.cluster.snapshot.record.SnapshotStatus;
+import dev.lockstep.cluster.volume.VolumeCalls;
 import dev.lockstep.runtime.Time;
 import java.io.IOException;
 import java.time.Duration;
@@ -43,7 +44,7 @@ class SchedulesTest {
     private static final long YEAR_SECONDS = 365 * 86_400;
 
     private static ScheduleRequest request(@Nullable String volume, long seconds, int keepLast) {
-        return new ScheduleRequest(volume, null, seconds, keepLast, 0, 0, 0, 0, "UTC");
+        return new ScheduleRequest(volume, null, seconds, keepLast, 0, 0, 0, 0, "UTC", null);
     }
 
     private static String destination(Backups backups) {
@@ -56,7 +57,7 @@ class SchedulesTest {
                 .call(
                         BackupCalls.SCHEDULE,
                         new BackupCalls.SetSchedule(
-                                request, destination(backups), false, false, verifySeconds, null, false));
+                                request, destination(backups), false, false, verifySeconds, null, false, 0));
     }
 
     private static void setServer(Backups backups, Condition condition) {
@@ -232,7 +233,9 @@ class SchedulesTest {
             var _ = backups.set(1, 0, false);
             var _ = set(backups, request(null, YEAR_SECONDS, 1), 0);
             var _ = client.create(
-                    "half", VolumeSite.VOLUME_BYTES, 2, _ -> client.deferSchedules(List.of("half"), true));
+                    new VolumeCalls.Demand("half", 0, VolumeSite.VOLUME_BYTES, 2),
+                    null,
+                    _ -> client.deferSchedules(List.of("half"), true));
             assertEquals(
                     List.of(Target.volume(VOLUME)),
                     List.of(client.call(ScheduleCalls.RUN, new ScheduleCalls.Run(Schedule.BACKUP, null, null, false))));
@@ -240,7 +243,7 @@ class SchedulesTest {
             assertTrue(client.status().problems().toString().contains("skips the volume 'half'"));
             backups.cluster().awaitAttention("bravo", "is overdue (last success: never): half has not joined");
             assertFalse(Repository.exists(Destination.of(backups.root(), Target.volume("half"))));
-            client.delete("half");
+            client.delete("half", false);
             backups.awaitHealthy();
         });
     }

@@ -66,7 +66,8 @@ class SnapshotsTest {
             write(cluster, 4);
             var _ = client.call(
                     ScheduleCalls.SET_SNAPSHOTS,
-                    new ScheduleCalls.SetSnapshots(new ScheduleRequest("vm1", null, 20, 2, 0, 0, 0, 0, "UTC"), false));
+                    new ScheduleCalls.SetSnapshots(
+                            new ScheduleRequest("vm1", null, 20, 2, 0, 0, 0, 0, "UTC", null), false));
             var _ = VolumeSite.await(
                     () -> client.status().attention(),
                     all -> all.stream().anyMatch(it -> it.startsWith("volume vm1: no more snapshots")));
@@ -80,7 +81,8 @@ class SnapshotsTest {
             ClusterClient client = cluster.on("bravo");
             var _ = client.call(
                     ScheduleCalls.SET_SNAPSHOTS,
-                    new ScheduleCalls.SetSnapshots(new ScheduleRequest("vm1", null, 20, 2, 0, 0, 0, 0, "UTC"), false));
+                    new ScheduleCalls.SetSnapshots(
+                            new ScheduleRequest("vm1", null, 20, 2, 0, 0, 0, 0, "UTC", null), false));
             String first =
                     VolumeSite.await(() -> names(client), it -> !it.isEmpty()).getFirst();
             var _ = client.call(SnapshotCalls.PIN, named(first));
@@ -98,7 +100,7 @@ class SnapshotsTest {
             take(cluster, "before");
             slow.setDisk(SimulatedPool.Condition.HUNG);
             try (ClusterClient client = cluster.on("alpha")) {
-                SnapshotCalls.Revert revert = new SnapshotCalls.Revert("vm1@before", false, false);
+                SnapshotCalls.Revert revert = new SnapshotCalls.Revert("vm1@before", false, false, null);
                 VolumeSite.assertRejected(
                         "in time", () -> client.call(SnapshotCalls.REVERT.within(Duration.ofSeconds(20)), revert));
             }
@@ -126,7 +128,7 @@ class SnapshotsTest {
             cluster.site().host(full).setDisk(SimulatedPool.Condition.FULL);
 
             ClusterClient client = cluster.on("alpha");
-            SnapshotCalls.Revert revert = new SnapshotCalls.Revert("vm1@before", false, false);
+            SnapshotCalls.Revert revert = new SnapshotCalls.Revert("vm1@before", false, false, null);
             VolumeSite.assertRejected("of space on " + full, () -> client.call(SnapshotCalls.REVERT, revert));
             try (BlockDevice disk = cluster.open("alpha")) {
                 VolumeSite.assertWritten(disk, 1, 2);

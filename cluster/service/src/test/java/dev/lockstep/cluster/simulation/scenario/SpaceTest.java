@@ -204,7 +204,6 @@ class SpaceTest {
             assertEquals(
                     Map.of("two", 3),
                     client.planSpace(List.of(new Demand("two", 6L * MIB, 6L * MIB, 3)), false)
-                            .orElseThrow()
                             .replicas());
         });
     }
@@ -221,13 +220,13 @@ class SpaceTest {
             space.add("zeroes", new Gate(image(6 * MIB, 0)), 6L * MIB, 3, null);
             assertEquals(
                     Map.of("one", 3, "zeroes", 3),
-                    space.check(client, false, _ -> {}).orElseThrow().replicas());
+                    space.check(client, false, _ -> {}).replicas());
             Demand one = space.demand("one");
             assertRejected(
                     "the volume two",
                     () -> client.planSpace(List.of(one, new Demand("two", one.data(), one.size(), 3)), false));
 
-            VolumeCalls.CloneVolume clone = new VolumeCalls.CloneVolume("copy", "vm1@s", null, null);
+            VolumeCalls.CloneVolume clone = new VolumeCalls.CloneVolume("copy", "vm1@s", null, null, null);
             var _ = client.create(
                     one,
                     null,

@@ -56,7 +56,7 @@ class ThinVolumesTest {
                     cluster.setReplaceAfter(15);
                     cluster.kill("bravo");
                 }
-                case "move" -> client.move(VOLUME, "bravo", "charlie");
+                case "move" -> client.move(VOLUME, "bravo", "charlie", null);
                 case "drain" -> client.drain("bravo", true, false);
                 case "further replica" ->
                     client.call(VolumeCalls.SET, new VolumeCalls.Settings(VOLUME, 3L, null, null));
@@ -99,11 +99,11 @@ class ThinVolumesTest {
                 Demand demand = new Demand("import" + data, data, SIZE, 3);
                 assertEquals(
                         Map.of(demand.name(), 3),
-                        client.planSpace(List.of(demand), true).orElseThrow().replicas());
+                        client.planSpace(List.of(demand), true).replicas());
                 assertEquals(3, client.create(demand, null, _ -> {}).inSync());
             }
             var _ = client.call(SnapshotCalls.CREATE, new SnapshotCalls.Create(List.of("vm1@s"), false, false, false));
-            var _ = client.call(VolumeCalls.CLONE, new VolumeCalls.CloneVolume("copy", "vm1@s", null, null));
+            var _ = client.call(VolumeCalls.CLONE, new VolumeCalls.CloneVolume("copy", "vm1@s", null, null, null));
             assertRejected("with room for 40 MiB", () -> client.create("empty", SIZE, 2));
             assertRejected("MiB free in its pool", () -> client.resize(VOLUME, 2 * SIZE));
             assertRejected(
@@ -124,7 +124,6 @@ class ThinVolumesTest {
                     Set.of(2),
                     Set.copyOf(cluster.on("alpha")
                             .planSpace(demands, true)
-                            .orElseThrow()
                             .replicas()
                             .values()));
         });
@@ -138,7 +137,7 @@ class ThinVolumesTest {
             Time.sleep(Duration.ofSeconds(3));
             String figures = "it needs 1 MiB of space on charlie, whose pool has room for 0 B";
             assertRejected(
-                    figures + "; add a host or space", () -> cluster.on("alpha").move(VOLUME, "bravo", null));
+                    figures + "; add a host or space", () -> cluster.on("alpha").move(VOLUME, "bravo", null, null));
             removeFirst(cluster, "bravo");
             cluster.awaitAttention("alpha", figures);
             assertTrue(

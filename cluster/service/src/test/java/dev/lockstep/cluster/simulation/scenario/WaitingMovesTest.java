@@ -99,7 +99,7 @@ class WaitingMovesTest {
             SimulatedPool _ = beginMove(cluster, "charlie");
             loseHost(cluster, "charlie");
             SimulatedPool target = add(cluster, "alpha");
-            var _ = cluster.on("alpha").move(VOLUME, "alpha", "alpha");
+            var _ = cluster.on("alpha").move(VOLUME, "alpha", "alpha", null);
             finish(() -> new Waiting(cluster.on("alpha"), _ -> {}).untilChanged(VOLUME));
             assertEquals(List.of(VOLUME), target.volumes());
             assertEquals(List.of(), first(cluster, "alpha").volumes());
@@ -157,7 +157,7 @@ class WaitingMovesTest {
             Consumer<String> progress = _ -> assertEquals(List.of(), obstacles(client));
             switch (command) {
                 case "move" -> {
-                    var _ = client.move(VOLUME, host, "delta");
+                    var _ = client.move(VOLUME, host, "delta", null);
                     finish(() -> new Waiting(client, progress).untilChanged(VOLUME));
                 }
                 case "drain" -> finish(() -> new DrainProcedure(client, host, progress).drain(true, false, true));
@@ -180,7 +180,7 @@ class WaitingMovesTest {
         VolumeSite.run(3, cluster -> {
             var _ = cluster.create(3);
             cluster.join("delta");
-            var _ = cluster.on("alpha").move(VOLUME, "bravo", "delta");
+            var _ = cluster.on("alpha").move(VOLUME, "bravo", "delta", null);
             loseHost(cluster, "delta");
             String reason = "the volume needs it while the replica on delta does not work";
             assertRejected(reason, () -> finish(() -> new Waiting(cluster.on("alpha"), _ -> {}).untilChanged(VOLUME)));
@@ -226,8 +226,8 @@ class WaitingMovesTest {
             DrivesTest.setRebuildRate(cluster, 1 << 20);
             loseHost(cluster, hosts.remove(absent));
             ClusterClient client = cluster.on("zulu");
-            var _ = client.move(VOLUME, hosts.get(0), "yankee");
-            var _ = client.move(VOLUME, hosts.get(1), "zulu");
+            var _ = client.move(VOLUME, hosts.get(0), "yankee", null);
+            var _ = client.move(VOLUME, hosts.get(1), "zulu", null);
             finish(() -> new Waiting(client, _ -> {}).untilChanged(VOLUME));
             awaitVolumes(first(cluster, hosts.get(0)));
             awaitVolumes(first(cluster, hosts.get(1)));
@@ -281,7 +281,7 @@ class WaitingMovesTest {
             first(cluster, "bravo").setCondition(SimulatedPool.Condition.DEAD);
             Time.sleep(Duration.ofSeconds(12));
             ClusterClient client = cluster.on("alpha");
-            assertEquals(2, client.move(VOLUME, "bravo", "bravo").inSync());
+            assertEquals(2, client.move(VOLUME, "bravo", "bravo", null).inSync());
             finish(() -> new Waiting(client, _ -> {}).untilChanged(VOLUME));
             assertEquals(3, client.volume(VOLUME).inSync());
             assertEquals(List.of(VOLUME), target.volumes());
@@ -298,7 +298,7 @@ class WaitingMovesTest {
             }
             Time.sleep(Duration.ofSeconds(20));
             ClusterClient client = cluster.on(hosts.get(0));
-            var _ = client.move(VOLUME, hosts.get(1), "delta");
+            var _ = client.move(VOLUME, hosts.get(1), "delta", null);
             finish(() -> new Waiting(client, _ -> {}).untilChanged(VOLUME));
             awaitVolumes(first(cluster, hosts.get(1)));
             assertEquals(2, client.volume(VOLUME).inSync());
@@ -342,7 +342,7 @@ class WaitingMovesTest {
             List<String> hosts = cluster.create(3);
             cluster.join("delta");
             ClusterClient client = cluster.on(hosts.getFirst());
-            var _ = client.move(VOLUME, hosts.getFirst(), "delta");
+            var _ = client.move(VOLUME, hosts.getFirst(), "delta", null);
             String note = "the replica leaves %s when the replicas have been compared".formatted(hosts.getFirst());
             // The comparison is short, so this polls without a pause.
             for (VolumeStatus volume = client.volume(VOLUME);
