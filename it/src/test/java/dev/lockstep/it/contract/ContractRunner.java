@@ -43,7 +43,7 @@ final class ContractRunner {
                     .collect(Collectors.groupingBy(Cell::row, LinkedHashMap::new, Collectors.toList()))
                     .values()) {
                 String prefix = arguments[0] + "/row%03d".formatted(results.size());
-                results.add(threads.submit(() -> run(row, prefix, etcd.arbiterOptions())));
+                results.add(threads.submit(() -> run(row, prefix, ArbiterOptions.parse(etcd.url(), null, null, null))));
             }
             for (Future<Boolean> result : results) {
                 passed &= result.get();

@@ -10,6 +10,7 @@ import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.cluster.training.MemoryEtcd;
+import dev.lockstep.colo.arbiter.ArbiterOptions;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.it.contract.Cell.Damage;
@@ -37,7 +38,11 @@ class DroppedJournalIT {
         byte[] later = BlockDeviceContract.randomBytes(random, BLOCK);
         Cell cell = olderFiles(Part.JOURNAL, role);
         try (MemoryEtcd etcd = new MemoryEtcd(null);
-                Nodes nodes = new Nodes(cell, drives.resolve("volume"), new NoLimits(), etcd.arbiterOptions());
+                Nodes nodes = new Nodes(
+                        cell,
+                        drives.resolve("volume"),
+                        new NoLimits(),
+                        ArbiterOptions.parse(etcd.url(), null, null, null));
                 Injury journal = new Injury(cell, nodes, random);
                 Injury checksums = new Injury(olderFiles(Part.CHECKSUMS, role), nodes, random)) {
             for (int copy : nodes.copies()) {

@@ -70,7 +70,7 @@ class MemberNodesIT {
         } else {
             MemoryEtcd etcd = new MemoryEtcd(null);
             store = etcd;
-            arbiter = etcd.arbiterOptions();
+            arbiter = ArbiterOptions.parse(etcd.url(), null, null, null);
         }
     }
 

@@ -4,7 +4,7 @@ import java.time.Duration;
 import java.util.Objects;
 import org.jspecify.annotations.Nullable;
 
-/// Whether and when replicas are rebalanced. 
+/// Whether and when replicas are rebalanced.
 ///
 /// @param afterSeconds how long no host may have changed, and no rebuild have run, before a replica moves
 public record RebalanceSettings(boolean enabled, long afterSeconds) {

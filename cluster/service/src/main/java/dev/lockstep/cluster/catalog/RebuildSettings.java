@@ -2,7 +2,7 @@ package dev.lockstep.cluster.catalog;
 
 import dev.lockstep.block.filter.throttle.Rate;
 
-/// How fast replicas are rebuilt. 
+/// How fast replicas are rebuilt.
 ///
 /// @param bytesPerSecond the rate at which a host copies whole replicas to other hosts, all together; 0 for no limit
 public record RebuildSettings(long bytesPerSecond) {

@@ -176,7 +176,7 @@ public final class HostRoom {
         return eventualFreeBytes(host, driveClass) >= FREE_BYTES_MIN;
     }
 
-    /// Returns empty unless the drive works. A host of an earlier release publishes only the free space of its pool.
+    /// Returns empty unless the drive works. A presence without drives offers the free space of the whole pool.
     static Optional<Pool.Space> published(ClusterView view, DriveRecord drive) {
         return Optional.ofNullable(view.online().get(drive.host()))
                 .filter(it -> it.poolFault() == null)

@@ -1,7 +1,5 @@
 package dev.lockstep.cluster.procedure;
 
-import java.util.stream.Stream;
-import java.util.Optional;
 import dev.lockstep.cluster.ClusterCalls;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.ClusterStatus;
@@ -14,7 +12,9 @@ import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.report.VolumeStatus.Health;
 import java.io.IOException;
 import java.util.List;
+import java.util.Optional;
 import java.util.function.Consumer;
+import java.util.stream.Stream;
 
 /// Drains a host, and removes it from the cluster.
 ///
@@ -56,15 +56,17 @@ public record DrainProcedure(ClusterClient client, String host, boolean restarts
     }
 
     private Stream<VolumeStatus> heldVolumes(ClusterStatus status) {
-return status.volumes().stream().filter(it -> host.equals(it.holder()));
-}
+        return status.volumes().stream().filter(it -> host.equals(it.holder()));
+    }
 
     /// Moves everything off the host unless forced, and removes it.
     public Removal remove(boolean force) throws IOException, InterruptedException {
-        Optional<VolumeStatus> held = force ? Optional.empty() : heldVolumes(client.status()).findFirst();
-if (held.isPresent()) {
-throw new IOException("cannot remove the host %s: %s".formatted(Names.quote(host), held.get().describeClaim()));
-}
+        Optional<VolumeStatus> held =
+                force ? Optional.empty() : heldVolumes(client.status()).findFirst();
+        if (held.isPresent()) {
+            throw new IOException("cannot remove the host %s: %s"
+                    .formatted(Names.quote(host), held.get().describeClaim()));
+        }
         warnAboutClients(force);
         if (!force) {
             drainAndWait(true, false);

@@ -4,7 +4,6 @@ import dev.lockstep.colo.arbiter.Etcd;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.util.ArrayList;
-import java.util.Collections;
 import java.util.HashSet;
 import java.util.Iterator;
 import java.util.List;
@@ -22,42 +21,29 @@ import tools.jackson.databind.node.ObjectNode;
 ///
 /// It has no clock, so its owner revokes the leases that expire. It keeps no past revisions. Like the gateway, it
 /// writes numbers as strings and omits members that have their default value. Not thread-safe.
-public final class EtcdStore {
+public class EtcdStore {
     private static final int OPERATIONS_MAX = 128;
     private static final int REQUEST_BYTES_MAX = 3 << 19;
 
     /// The keys that one revision has written, or deleted if the entry is empty.
     public record Change(long revision, SortedMap<String, Optional<Etcd.Entry>> keys) {}
 
-    private record Value(Etcd.Entry entry, long created, long version, long lease) {}
-
-    /// The content of a store, as `etcdctl snapshot save` keeps it.
-    public static final class Snapshot {
-        public static final Snapshot EMPTY = new Snapshot(new EtcdStore(_ -> {}));
-
-        private final SortedMap<String, Value> values;
-        private final SortedMap<Long, Long> leases;
-        private final long revision;
-
-        private Snapshot(EtcdStore store) {
-            values = new TreeMap<>(store.values);
-            leases = new TreeMap<>(store.leases);
-            revision = store.revision;
-        }
-    }
+    protected record Value(Etcd.Entry entry, long created, long version, long lease) {}
 
     private final Consumer<Change> listener;
-    private final NavigableMap<String, Value> values = new TreeMap<>();
+    protected final NavigableMap<String, Value> values = new TreeMap<>();
 
     /// The time to live of each lease, in seconds.
-    private final SortedMap<Long, Long> leases = new TreeMap<>();
+    protected final SortedMap<Long, Long> leases = new TreeMap<>();
 
     /// The changes of the request in progress.
     private SortedMap<String, Optional<Etcd.Entry>> changed = new TreeMap<>();
 
-    private long revision = 1;
+    protected long revision = 1;
     private long lastLease;
-    private boolean full;
+
+    /// Whether the alarm NOSPACE is active, under which only reads, deletions and renewals succeed.
+    protected boolean full;
 
     /// @param listener receives each revision
     public EtcdStore(Consumer<Change> listener) {
@@ -284,40 +270,5 @@ public final class EtcdStore {
                 .toList()
                 .forEach(this::remove);
         commit();
-    }
-
-    /// Returns the time to live of each lease, in seconds.
-    public SortedMap<Long, Long> leases() {
-        return Collections.unmodifiableSortedMap(leases);
-    }
-
-    /// Returns the keys with a prefix.
-    public Etcd.Listing list(String prefix) {
-        SortedMap<String, Etcd.Entry> entries = new TreeMap<>();
-        values.subMap(prefix, prefix + Character.MAX_VALUE).forEach((key, value) -> entries.put(key, value.entry()));
-        return new Etcd.Listing(revision, entries);
-    }
-
-    /// Whether the alarm NOSPACE is active, under which only reads, deletions and renewals succeed.
-    public boolean isFull() {
-        return full;
-    }
-
-    public void setFull(boolean alarm) {
-        full = alarm;
-    }
-
-    public Snapshot snapshot() {
-        return new Snapshot(this);
-    }
-
-    /// Returns to a snapshot's content and revision. The listener is not called, and no lease ID is used again.
-    public void restore(Snapshot snapshot) {
-        values.clear();
-        values.putAll(snapshot.values);
-        leases.clear();
-        leases.putAll(snapshot.leases);
-        revision = snapshot.revision;
-        full = false;
     }
 }

@@ -5,7 +5,6 @@ import com.sun.net.httpserver.HttpServer;
 import com.sun.net.httpserver.HttpsConfigurator;
 import com.sun.net.httpserver.HttpsParameters;
 import com.sun.net.httpserver.HttpsServer;
-import dev.lockstep.colo.arbiter.ArbiterOptions;
 import dev.lockstep.colo.arbiter.Etcd;
 import dev.lockstep.nbd.tls.TlsCredentials;
 import dev.lockstep.qmp.Json;
@@ -53,7 +52,6 @@ public final class MemoryEtcd implements AutoCloseable {
     }
 
     private final HttpServer server;
-    private final @Nullable Path certificates;
     private final List<EtcdStore.Change> history = new ArrayList<>();
     private final List<Watch> watches = new ArrayList<>();
     private final EtcdStore store = new EtcdStore(change -> {
@@ -63,7 +61,6 @@ public final class MemoryEtcd implements AutoCloseable {
 
     /// @param certificates the directory of a client's certificates, which the server uses too; null for no TLS
     public MemoryEtcd(@Nullable Path certificates) throws IOException {
-        this.certificates = certificates;
         server = certificates == null ? HttpServer.create() : createSecureServer(certificates);
         server.bind(new InetSocketAddress(InetAddress.getLoopbackAddress(), 0), 0);
         server.createContext("/v3/", this::call);
@@ -87,10 +84,6 @@ public final class MemoryEtcd implements AutoCloseable {
     /// Returns the value of `--etcd`.
     public String url() {
         return "etcd://127.0.0.1:" + server.getAddress().getPort();
-    }
-
-    public ArbiterOptions arbiterOptions() {
-        return ArbiterOptions.parse(url(), null, certificates, null);
     }
 
     private void call(HttpExchange exchange) throws IOException {

@@ -3,6 +3,7 @@ package dev.lockstep.cluster.training;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.colo.arbiter.ArbiterOptions;
 import dev.lockstep.colo.arbiter.Etcd;
 import dev.lockstep.colo.arbiter.EtcdClient;
 import dev.lockstep.qmp.Json;
@@ -21,7 +22,7 @@ final class MemoryEtcdTest {
         List<String> received = new CopyOnWriteArrayList<>();
         Semaphore calls = new Semaphore(1);
         try (MemoryEtcd server = new MemoryEtcd(null);
-                Etcd etcd = Etcd.open(server.arbiterOptions(), TIMEOUT)) {
+                Etcd etcd = Etcd.open(ArbiterOptions.parse(server.url(), null, null, null), TIMEOUT)) {
             long revision = put(etcd, "a0");
             try (EtcdClient.Mirror mirror = etcd.follow("keys/", changes -> {
                 calls.acquireUninterruptibly();

@@ -110,8 +110,7 @@ record GuestCommands(GuestHost host, GuestCatalog catalog, GuestState state, Gue
             int _ = checkRestartAfter(request.restartAfter());
         }
         return new Importable(
-                admission().checkImport(request.name()),
-                host.socket().toString());
+                admission().checkImport(request.name()), host.socket().toString());
     }
 
     private static int checkRestartAfter(long seconds) throws IOException {

@@ -3,8 +3,8 @@ package dev.lockstep.cluster.simulation.etcd;
 import dev.lockstep.cluster.etcd.EtcdMember;
 import dev.lockstep.cluster.simulation.Simulator;
 import dev.lockstep.cluster.simulation.Topology;
+import dev.lockstep.cluster.simulation.etcd.SimulatedStore.Snapshot;
 import dev.lockstep.cluster.training.EtcdStore;
-import dev.lockstep.cluster.training.EtcdStore.Snapshot;
 import dev.lockstep.colo.arbiter.ArbiterOptions;
 import dev.lockstep.colo.arbiter.EtcdClient;
 import dev.lockstep.nbd.Address;
@@ -57,7 +57,7 @@ public final class SimulatedEtcd {
     Interceptor interceptor = new Interceptor() {};
 
     private final Simulator simulator = Simulator.current();
-    private final EtcdStore store = new EtcdStore(change -> mirrors.forEach(it -> it.offer(change)));
+    private final SimulatedStore store = new SimulatedStore(change -> mirrors.forEach(it -> it.offer(change)));
     private final List<Member> members = new ArrayList<>();
     private final Map<Long, Simulator.Timer> expiries = new HashMap<>();
     private final Set<String> stopped = new HashSet<>();
@@ -100,7 +100,7 @@ public final class SimulatedEtcd {
     }
 
     /// Returns the keys, for checks that take no time.
-    public EtcdStore store() {
+    public SimulatedStore store() {
         return store;
     }
 

@@ -11,7 +11,6 @@ import dev.lockstep.cluster.catalog.ClusterSettings;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.simulation.Simulator;
 import dev.lockstep.cluster.simulation.Topology;
-import dev.lockstep.cluster.training.EtcdStore;
 import dev.lockstep.colo.arbiter.EtcdClient;
 import dev.lockstep.runtime.Time;
 import java.io.IOException;
@@ -38,7 +37,7 @@ class SimulatedEtcdTest extends EtcdContract {
 
         @Override
         public Runnable snapshot() {
-            EtcdStore.Snapshot snapshot = etcd.snapshot();
+            SimulatedStore.Snapshot snapshot = etcd.snapshot();
             return () -> etcd.restore(snapshot);
         }
 

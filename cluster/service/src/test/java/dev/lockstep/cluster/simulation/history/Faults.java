@@ -13,9 +13,9 @@ import dev.lockstep.cluster.simulation.SimulatedPool.Condition;
 import dev.lockstep.cluster.simulation.Simulator;
 import dev.lockstep.cluster.simulation.Site;
 import dev.lockstep.cluster.simulation.etcd.SimulatedEtcd;
+import dev.lockstep.cluster.simulation.etcd.SimulatedStore;
 import dev.lockstep.cluster.simulation.libvirt.FakeLibvirt;
 import dev.lockstep.cluster.snapshot.record.SnapshotIndex;
-import dev.lockstep.cluster.training.EtcdStore;
 import dev.lockstep.runtime.Deadline;
 import dev.lockstep.runtime.Task;
 import dev.lockstep.runtime.Time;
@@ -45,7 +45,7 @@ final class Faults {
     /// The hosts that cannot be started with their disks.
     private final Set<String> destroyed = new TreeSet<>();
 
-    private EtcdStore.@Nullable Snapshot etcdBackup;
+    private SimulatedStore.@Nullable Snapshot etcdBackup;
     private List<String> hostsInBackup = List.of();
 
     /// How many more points the hosts pass until the trap is sprung; negative if none is set.

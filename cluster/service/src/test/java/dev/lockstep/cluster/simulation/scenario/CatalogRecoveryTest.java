@@ -13,7 +13,7 @@ import dev.lockstep.cluster.access.KeyRecord;
 import dev.lockstep.cluster.procedure.RotationProcedure;
 import dev.lockstep.cluster.simulation.SimulatedHost;
 import dev.lockstep.cluster.simulation.Site;
-import dev.lockstep.cluster.training.EtcdStore;
+import dev.lockstep.cluster.simulation.etcd.SimulatedStore;
 import dev.lockstep.runtime.Time;
 import java.io.IOException;
 import java.time.Duration;
@@ -58,7 +58,7 @@ class CatalogRecoveryTest {
     void a_restored_etcd_does_not_bring_back_a_deleted_volume() throws IOException {
         VolumeSite.run(3, cluster -> {
             var _ = cluster.create(3);
-            EtcdStore.Snapshot backup = cluster.site().etcd().snapshot();
+            SimulatedStore.Snapshot backup = cluster.site().etcd().snapshot();
             cluster.on("alpha").delete(VOLUME, false);
             crashAllAndEmptyAlpha(cluster);
             cluster.site().etcd().restore(backup);
