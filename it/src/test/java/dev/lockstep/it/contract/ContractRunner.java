@@ -36,14 +36,14 @@ final class ContractRunner {
     public static void main(String[] arguments) throws Exception {
         List<Cell> cells = select();
         boolean passed = !cells.isEmpty();
-        try (MemoryEtcd etcd = new MemoryEtcd();
+        try (MemoryEtcd etcd = new MemoryEtcd(null);
                 ExecutorService threads = Executors.newFixedThreadPool(12)) {
             List<Future<Boolean>> results = new ArrayList<>();
             for (List<Cell> row : cells.stream()
                     .collect(Collectors.groupingBy(Cell::row, LinkedHashMap::new, Collectors.toList()))
                     .values()) {
                 String prefix = arguments[0] + "/row%03d".formatted(results.size());
-                results.add(threads.submit(() -> run(row, prefix, etcd.arbiterOptions())));
+                results.add(threads.submit(() -> run(row, prefix, ArbiterOptions.parse(etcd.url(), null, null, null))));
             }
             for (Future<Boolean> result : results) {
                 passed &= result.get();

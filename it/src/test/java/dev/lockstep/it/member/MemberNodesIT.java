@@ -68,9 +68,9 @@ class MemberNodesIT {
             store = etcd;
             arbiter = etcd.arbiterOptions();
         } else {
-            MemoryEtcd etcd = new MemoryEtcd();
+            MemoryEtcd etcd = new MemoryEtcd(null);
             store = etcd;
-            arbiter = etcd.arbiterOptions();
+            arbiter = ArbiterOptions.parse(etcd.url(), null, null, null);
         }
     }
 
