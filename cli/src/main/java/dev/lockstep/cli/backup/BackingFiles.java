@@ -42,7 +42,7 @@ record BackingFiles(List<JsonNode> files, boolean hasJob, boolean isAssumed) {
             if (e.errorClass() != ErrorClass.COMMAND_NOT_FOUND) {
                 throw e;
             }
-            // Earlier releases lack the command, so only the name of the first backing file is known.
+            // QEMU lacks the command, so only the name of the first backing file is known.
             JsonNode name = server.nodes().getOrDefault(node, Json.object()).path("backing_file");
             files = name.isString() ? List.of(Json.object().put("filename", name.asString())) : List.of();
         }

@@ -39,8 +39,7 @@ interface Server extends AutoCloseable {
         return nodes;
     }
 
-    /// Returns the nodes that are encrypted, or read from one that is. QEMU and earlier releases have these queries
-    /// too.
+    /// Returns the nodes that are encrypted, or read from one that is. QEMU has these queries too.
     ///
     /// @param nodes the result of [#nodes]
     default Set<String> encryptedDisks(Map<String, JsonNode> nodes) throws IOException, InterruptedException {

@@ -187,7 +187,7 @@ record Source(String node, long sizeBytes, List<Part> parts, boolean checksummed
         try {
             return server.query(command);
         } catch (QmpException _) {
-            // QEMU and earlier releases lack the command.
+            // QEMU lacks the command.
             return Json.array();
         }
     }

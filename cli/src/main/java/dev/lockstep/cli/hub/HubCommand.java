@@ -18,8 +18,8 @@ import picocli.CommandLine.Command;
             HubControlCommands.Points.class,
             HubControlCommands.Mark.class,
             HubControlCommands.Test.class,
-            HubControlCommands.Recover.class,
-            HubControlCommands.Return.class,
+            HubControlCommands.Failover.class,
+            HubControlCommands.Failback.class,
             HubControlCommands.Accept.class,
             HubVerifyCommand.class
         },

@@ -200,8 +200,7 @@ final class HubControlCommands {
     }
 
     @Command(
-            name = "return",
-            aliases = "failback",
+            name = "failback",
             footer = {"", "Example:", "  lockstep hub failback vm1"},
             description = {
                 "Fail back: copy the disks of a recovered machine to its source host while the guest keeps running.",
@@ -211,7 +210,7 @@ final class HubControlCommands {
                         + "guests on both hosts. After the disks have been unused for 5 seconds, the agent serves them and "
                         + "replication resumes."
             })
-    static final class Return extends MachineCommand {
+    static final class Failback extends MachineCommand {
         @Option(
                 names = "--force",
                 description =
@@ -241,8 +240,7 @@ final class HubControlCommands {
     }
 
     @Command(
-            name = "recover",
-            aliases = "failover",
+            name = "failover",
             footer = {"", "Example:", "  lockstep hub failover vm1 --at before-upgrade"},
             description = {
                 "Fail over to the hub: serve writable disks based on a recovery point.",
@@ -254,7 +252,7 @@ final class HubControlCommands {
                 "First make sure that the guest on the source host is stopped or isolated. The hub rejects that"
                         + " host's agent from now on, and an agent that reaches the hub then rejects writes."
             })
-    static final class Recover extends PointCommand {
+    static final class Failover extends PointCommand {
         @Option(
                 names = "--force",
                 description = "Give up writes: those that the agent has not sent yet or, if the machine "

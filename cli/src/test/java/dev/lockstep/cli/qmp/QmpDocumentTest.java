@@ -28,6 +28,7 @@ import dev.lockstep.qmp.ArgumentType.Structure;
 import dev.lockstep.qmp.CommandType;
 import dev.lockstep.qmp.Parameter;
 import dev.lockstep.qmp.QmpServer;
+import dev.lockstep.repagent.Protocol;
 import dev.lockstep.repagent.agent.Agent;
 import dev.lockstep.repagent.agent.AgentMonitor;
 import dev.lockstep.repagent.agent.AgentOptions;
@@ -159,14 +160,17 @@ class QmpDocumentTest {
 
     private void hubAndAgent(Path directory, List<CommandType> common) throws Exception {
         Address agents = new Address.Unix(directory.resolve("agents"));
-        try (Hub hub = Hub.start(new HubOptions(
-                        directory.resolve("replicas"),
-                        Duration.ofHours(1),
-                        Long.MAX_VALUE,
-                        agents,
-                        new Address.Unix(directory.resolve("exports")),
-                        new Address.Unix(directory.resolve("monitor")),
-                        PairTls.NONE));
+        try (Hub hub = Hub.start(
+                        new HubOptions(
+                                directory.resolve("replicas"),
+                                Duration.ofHours(1),
+                                Long.MAX_VALUE,
+                                agents,
+                                new Address.Unix(directory.resolve("exports")),
+                                new Address.Unix(directory.resolve("monitor")),
+                                PairTls.NONE,
+                                Protocol.DEFAULT_MAX_LAG),
+                        new Hub.OwnUserOnly(false, false));
                 Agent agent = Agent.start(AgentOptions.of("vm1", agents, null, null, false), InstantSource.system());
                 BlockDevice disk = agent.protect("V1", new Gate(new MemoryDevice(1 << 20)), directory.resolve("log"));
                 QmpServer monitor = AgentMonitor.create(agent, Map.of("V1", new Gate(disk)), () -> {})) {

@@ -5,7 +5,6 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.NeedsPeers;
-import dev.lockstep.block.SoakSource;
 import dev.lockstep.it.Guest;
 import dev.lockstep.it.Lockstep;
 import dev.lockstep.it.Monitor;
@@ -18,14 +17,13 @@ import java.util.ArrayList;
 import java.util.List;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
-import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
 import tools.jackson.databind.JsonNode;
 
-/// Runs hubs and agents together with those of the previous release. No step needs the operator's consent. The
-/// soak adds the last release without tokens, and the last one with holds.
+/// Runs hubs and agents together with those of the previous release. No step needs the operator's consent.
 @NeedsPeers
 class HubUpgradeIT {
     private static final String MACHINE = "{\"machine\": \"vm1\"}";
@@ -33,8 +31,7 @@ class HubUpgradeIT {
     @TempDir
     private Path directory;
 
-    @SuppressWarnings("NullAway.Init")
-    private Path released;
+    private final Path released = Releases.launcher(Releases.PREVIOUS);
 
     private final List<Lockstep> started = new ArrayList<>();
 
@@ -52,10 +49,8 @@ class HubUpgradeIT {
     }
 
     @ParameterizedTest
-    @CsvSource({Releases.PREVIOUS + ", true", Releases.PREVIOUS + ", false"})
-    @SoakSource({"e1af6ed4, true", "e1af6ed4, false", "03526086, true", "03526086, false"})
-    void a_machine_fails_over_and_back_between_releases(String release, boolean isHubNew) {
-        released = Releases.launcher(release);
+    @ValueSource(booleans = {true, false})
+    void a_machine_fails_over_and_back_between_releases(boolean isHubNew) {
         Lockstep _ = startHub(isHubNew);
         Lockstep agent = startAgent(!isHubNew);
         writeAndMark(agent);
@@ -67,10 +62,8 @@ class HubUpgradeIT {
     }
 
     @ParameterizedTest
-    @CsvSource({Releases.PREVIOUS + ", true", Releases.PREVIOUS + ", false"})
-    @SoakSource({"e1af6ed4, true", "e1af6ed4, false", "03526086, true", "03526086, false"})
-    void either_end_is_upgraded_first_and_may_crash(String release, boolean isHubFirst) {
-        released = Releases.launcher(release);
+    @ValueSource(booleans = {true, false})
+    void either_end_is_upgraded_first_and_may_crash(boolean isHubFirst) {
         Lockstep hub = startHub(false);
         Lockstep agent = startAgent(false);
         writeAndMark(agent);
@@ -85,11 +78,8 @@ class HubUpgradeIT {
         assertHasWrites(export("@after1"), 1);
     }
 
-    @ParameterizedTest
-    @ValueSource(strings = Releases.PREVIOUS)
-    @SoakSource({"e1af6ed4", "03526086"})
-    void both_are_upgraded_while_the_machine_runs_on_the_hub(String release) {
-        released = Releases.launcher(release);
+    @Test
+    void both_are_upgraded_while_the_machine_runs_on_the_hub() {
         Lockstep hub = startHub(false);
         Lockstep agent = startAgent(false);
         writeAndMark(agent);

@@ -1,9 +1,7 @@
 package dev.lockstep.repagent;
 
-/// What an agent knows about a disk's files since a hub last accepted them. The protocol transmits the ordinal.
+/// What an agent knows about a disk's files since a hub last accepted them. The protocol depends on the order.
 public enum FileState {
-    /// The agent is of an earlier release, which does not report this.
-    UNREPORTED,
     /// The write-intent bitmap covers all changes.
     UNTOUCHED,
     /// The files have another identity or another time, so the agent compares the whole disk.

@@ -16,17 +16,16 @@ import java.util.UUID;
 /// @param command little-endian, between position and limit
 /// @param data between position and limit
 record Frame(int number, ByteBuffer command, ByteBuffer data) {
-    /// The length of a sample in the `HISTORY_REQ` of 0.2.0-beta7. Samples are skipped.
-    private static final int SAMPLE_BYTES = Long.BYTES + Integer.BYTES;
+    /// The zeroes in `HISTORY_RES` between the position and the state of the files.
+    private static final int RESERVED_BYTES = 16;
 
     private static final int RANGE_BYTES = 4 * Long.BYTES;
 
     /// The buffer size for a command. Every command of this version fits.
     private static final int COMMAND_BYTES = 72;
 
-    /// The index of a state is its number on the wire.
-    private static final List<FileState> FILE_STATES =
-            List.of(FileState.UNREPORTED, FileState.UNTOUCHED, FileState.CHANGED, FileState.OTHER_DATA);
+    /// On the wire, the states are numbered from 1.
+    private static final List<FileState> FILE_STATES = List.of(FileState.values());
 
     private static final List<DiskContent> CONTENTS = List.of(DiskContent.values());
 
@@ -100,9 +99,8 @@ record Frame(int number, ByteBuffer command, ByteBuffer data) {
             case Message.HistoryRes m ->
                 m.position()
                         .appendTo(put(to, m.generation()))
-                        .put(new byte[3 * Integer.BYTES])
-                        .putInt(untrackedSamples(m.files()))
-                        .putLong(FILE_STATES.indexOf(m.files()))
+                        .put(new byte[RESERVED_BYTES])
+                        .putLong(FILE_STATES.indexOf(m.files()) + 1L)
                         .putLong(CONTENTS.indexOf(m.content()));
             case Message.ReportVmVolumes m -> to.putInt(m.volumes().size());
             case Message.StartProtect m -> to.putLong(m.volumeId());
@@ -164,13 +162,16 @@ record Frame(int number, ByteBuffer command, ByteBuffer data) {
                 int version = from.getInt();
                 boolean returning = from.getInt() != 0;
                 yield new Message.Welcome(
-                        version, uuid(from), from.getLong(), returning, longOrZero(from), longOrZero(from));
+                        version, uuid(from), from.getLong(), returning, optionalLong(from), optionalLong(from));
             }
             case Protocol.REFUSED ->
                 from.hasRemaining() ? new Message.Refused(text(data), from.getInt()) : new Message.Refused(text(data));
-            case Protocol.HISTORY_REQ ->
-                new Message.HistoryReq(
-                        text(data.position(data.position() + from.getInt() * SAMPLE_BYTES)), optionalLong(from));
+            case Protocol.HISTORY_REQ -> {
+                if (from.getInt() != 0) {
+                    throw new IllegalArgumentException("the hub is older than 0.2.0-beta8, so upgrade it");
+                }
+                yield new Message.HistoryReq(text(data), optionalLong(from));
+            }
             case Protocol.HISTORY_RES ->
                 new Message.HistoryRes(
                         text(data),
@@ -239,23 +240,12 @@ record Frame(int number, ByteBuffer command, ByteBuffer data) {
         return from.remaining() < Long.BYTES ? 0 : from.getLong();
     }
 
-    private static long longOrZero(ByteBuffer from) {
-        return from.hasRemaining() ? from.getLong() : 0;
-    }
-
-    /// Returns the count at which a hub of 0.2.0-beta7 resumes, holds its last point, or asks for consent.
-    private static int untrackedSamples(FileState files) {
-        return switch (files) {
-            case UNREPORTED, UNTOUCHED -> 0;
-            case CHANGED -> 1;
-            case OTHER_DATA -> Protocol.HASHES_MAX;
-        };
-    }
-
-    /// Reads the state that follows the four counts of samples.
     private static FileState fileState(ByteBuffer from) {
-        long state = optionalLong(from.position(from.position() + 4 * Integer.BYTES));
-        return FILE_STATES.get(Math.clamp(state, 0, FILE_STATES.size() - 1));
+        long state = optionalLong(from.position(from.position() + RESERVED_BYTES));
+        if (state == 0) {
+            throw new IllegalArgumentException("the agent is older than 0.2.0-beta8, so upgrade it");
+        }
+        return FILE_STATES.get(Math.clamp(state - 1, 0, FILE_STATES.size() - 1));
     }
 
     private static ByteBuffer volumes(List<Volume> volumes) {

@@ -20,12 +20,7 @@ public sealed interface Message {
     /// @param sequence the highest sequence number that the agent has used
     /// @param machine the name of the machine
     /// @param agent a random ID of the running agent; 0 if it does not answer [HistoryReq]
-    record Hello(int version, UUID generation, long sequence, String machine, int agent) implements Message {
-        /// Creates the first message of an agent that cannot prove its history.
-        public Hello(int version, UUID generation, long sequence, String machine) {
-            this(version, generation, sequence, machine, 0);
-        }
-    }
+    record Hello(int version, UUID generation, long sequence, String machine, int agent) implements Message {}
 
     /// Requests the history of a volume, before [Welcome].
     ///
@@ -53,12 +48,7 @@ public sealed interface Message {
     /// @param history identifies the machine on this hub
     /// @param token identifies this connection; 0 if the hub stores no positions for this agent
     record Welcome(int version, UUID generation, long sequence, boolean returning, long history, long token)
-            implements Message {
-        /// Creates a reply without a token.
-        public Welcome(int version, UUID generation, long sequence, boolean returning) {
-            this(version, generation, sequence, returning, 0, 0);
-        }
-    }
+            implements Message {}
 
     /// The last message to a rejected peer, with the reason for its operator.
     ///
@@ -147,19 +137,6 @@ public sealed interface Message {
             String name,
             long hubMillis)
             implements Message {
-        /// Creates a point without a reading of the hub's clock.
-        public Point(
-                long sequence,
-                long timeMillis,
-                boolean exact,
-                boolean quiesced,
-                long staleBytes,
-                long waitingBytes,
-                long unreadableBytes,
-                String name) {
-            this(sequence, timeMillis, exact, quiesced, staleBytes, waitingBytes, unreadableBytes, name, 0);
-        }
-
         /// Returns a copy that is not a recovery point.
         public Point inexact() {
             return new Point(
@@ -174,17 +151,12 @@ public sealed interface Message {
     /// @param maxLagMillis the greatest age of a protected machine's newest point; 0 if it is not reported
     /// @param paused whether the hub has paused replication for lack of space
     record Ack(long sequence, long pointMillis, long hubMillis, long maxLagMillis, boolean paused) implements Message {
-        /// The `pointMillis` of a hub that does not report its recovery points, such as 0.2.0-beta5.
+        /// The `pointMillis` of a hub that does not report its recovery points.
         public static final long NOT_REPORTED = -1;
 
         /// Creates an acknowledgement without the hub's clock and limit.
         public Ack(long sequence, long pointMillis) {
             this(sequence, pointMillis, 0, 0, false);
-        }
-
-        /// Creates an acknowledgement that does not report recovery points.
-        public Ack(long sequence) {
-            this(sequence, NOT_REPORTED);
         }
     }
 
@@ -229,12 +201,7 @@ public sealed interface Message {
     ///
     /// @param quiesce whether the agent is to run its freeze hook, if it has one
     /// @param fence whether the agent is to reject its guest's writes from now on, for a planned failover
-    record Mark(boolean quiesce, String name, boolean fence) implements Message {
-        /// Creates a request that lets the guest write.
-        public Mark(boolean quiesce, String name) {
-            this(quiesce, name, false);
-        }
-    }
+    record Mark(boolean quiesce, String name, boolean fence) implements Message {}
 
     /// Ends a failback: the agent's disks are current again, and nothing is stale.
     record Handover(UUID generation) implements Message {}

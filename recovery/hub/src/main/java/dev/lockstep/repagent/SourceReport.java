@@ -14,7 +14,7 @@ public record SourceReport(long zeroBytes, boolean isInUse, long fileSystem, lon
     /// The length of the encoding.
     public static final int BYTES = 5 * Long.BYTES;
 
-    /// Reads the report that follows the bits of `clusters`. The fields that an older agent omits are 0.
+    /// Reads the report that follows the bits of `clusters`. The fields that an agent omits are 0.
     public static SourceReport of(ByteBuffer reply, int clusters) {
         ByteBuffer from = reply.slice().order(ByteOrder.LITTLE_ENDIAN);
         from.position(Math.min(from.limit(), Math.ceilDiv(clusters, Byte.SIZE)));

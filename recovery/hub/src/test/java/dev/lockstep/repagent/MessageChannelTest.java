@@ -21,8 +21,8 @@ class MessageChannelTest {
     private static final ByteBuffer SECTOR = ByteBuffer.allocate(512).put(0, (byte) 7);
 
     private static final List<Message> ALL = List.of(
-            new Message.Hello(1, GENERATION, 17, "vm1"),
-            new Message.Welcome(1, GENERATION, 16, true),
+            new Message.Hello(1, GENERATION, 17, "vm1", 0),
+            new Message.Welcome(1, GENERATION, 16, true, 0, 0),
             new Message.Refused("vm1 was recovered at the hub"),
             new Message.ReportVmVolumes(List.of(new Volume("V1", 2048), new Volume("größer", 1L << 40))),
             new Message.Hello(1, GENERATION, 17, "vm1", 99),
@@ -38,16 +38,16 @@ class MessageChannelTest {
             new Message.RemoteIoReq(9, 1, 3, 128, false, SECTOR),
             new Message.RemoteIoRes(9, -5, 3, 20, Message.NOTHING),
             new Message.RemoteIoRes(9, 0, 3, 20, SECTOR),
-            new Message.Point(20, 1_700_000_000_000L, true, false, 65536, 1, 512, "upgrade"),
+            new Message.Point(20, 1_700_000_000_000L, true, false, 65536, 1, 512, "upgrade", 0),
             new Message.Point(20, 1_700_000_000_000L, true, false, 0, 1, 0, "", -77),
-            new Message.Ack(20),
+            new Message.Ack(20, Message.Ack.NOT_REPORTED),
             new Message.Ack(20, 1, 2, 3, true),
             new Message.Ack(20, 1_700_000_000_000L),
             new Message.StaleReq(),
             new Message.StaleRes(List.of(new Range(3, 0, 128, false), new Range(4, 1, 2, true))),
             new Message.HashReq(1, 3, 128, 128, ByteBuffer.allocate(32)),
             new Message.HashRes(1, 3, ByteBuffer.allocate(1)),
-            new Message.Mark(true, "upgrade"),
+            new Message.Mark(true, "upgrade", false),
             new Message.Mark(false, "last", true),
             new Message.Handover(GENERATION),
             new Message.AgentShutdown());
@@ -77,7 +77,7 @@ class MessageChannelTest {
     void the_bytes_are_those_of_the_specification() throws IOException {
         Wire wire = new Wire();
         try (MessageChannel sender = new MessageChannel(wire)) {
-            sender.write(new Message.Hello(1, GENERATION, 17, "vm1"));
+            sender.write(new Message.Hello(1, GENERATION, 17, "vm1", 0));
             sender.flush();
         }
         assertArrayEquals(
@@ -88,15 +88,9 @@ class MessageChannelTest {
     }
 
     @Test
-    void the_samples_of_the_previous_release_are_skipped() throws IOException {
-        String request = "524550414b000000040000000e000000" + "01000000" + "0002000000000000ffffffff" + "5631";
-        String reply = "524550414c0000003800000002000000" + "00".repeat(40) + "01000000".repeat(4) + "5631";
-        try (MessageChannel receiver =
-                new MessageChannel(new Wire(HexFormat.of().parseHex(request + reply)))) {
-            assertEquals(new Message.HistoryReq("V1", 0), receiver.read());
-            assertEquals(
-                    new Message.HistoryRes("V1", new UUID(0, 0), Position.NONE, FileState.UNREPORTED), receiver.read());
-        }
+    void a_peer_that_sends_samples_needs_an_upgrade() {
+        assertRefused("524550414b000000040000000e000000" + "01000000" + "0002000000000000ffffffff" + "5631", "upgrade");
+        assertRefused("524550414c0000003800000002000000" + "00".repeat(40) + "01000000".repeat(4) + "5631", "upgrade");
     }
 
     @Test

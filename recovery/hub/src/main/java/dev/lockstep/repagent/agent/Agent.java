@@ -98,7 +98,7 @@ public final class Agent implements DiskAgent {
 
     private final StateReporter reporter = new StateReporter(this::progress, this::isPaused);
 
-    private Agent(AgentOptions options, InstantSource clock, long queueBytes, long pauseMillisMin) {
+    Agent(AgentOptions options, InstantSource clock, long queueBytes, long pauseMillisMin) {
         this.options = options;
         this.pauseMillisMin = pauseMillisMin;
         outgoing = new SendQueue(clock, queueBytes);
@@ -144,13 +144,6 @@ public final class Agent implements DiskAgent {
         Thread.ofVirtual().name("repagent-heartbeat").start(this::sendHeartbeats);
         Thread.ofVirtual().name("repagent-maintenance").start(() -> repeat(MAINTENANCE, this::maintain));
         Thread.ofVirtual().name("repagent-guests").start(() -> repeat(Protocol.HEARTBEAT, this::recordGuests));
-    }
-
-    /// Starts an agent with a given queue limit and minimum reconnection delay, for tests.
-    static Agent start(AgentOptions options, InstantSource clock, long queueBytes, long pauseMillisMin) {
-        Agent agent = new Agent(options, clock, queueBytes, pauseMillisMin);
-        agent.begin();
-        return agent;
     }
 
     @Override

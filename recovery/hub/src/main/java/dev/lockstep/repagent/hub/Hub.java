@@ -79,11 +79,6 @@ public final class Hub implements AutoCloseable {
     public record OwnUserOnly(boolean agents, boolean exports) {}
 
     /// Opens the machines in the directory and starts to listen.
-    public static Hub start(HubOptions options) throws IOException {
-        return start(options, new OwnUserOnly(false, false));
-    }
-
-    /// Starts a hub as [#start(HubOptions)] does, with listeners that may be private.
     public static Hub start(HubOptions options, OwnUserOnly ownUserOnly) throws IOException {
         Hub hub = new Hub(options);
         boolean done = false;

@@ -2,7 +2,6 @@ package dev.lockstep.repagent.hub;
 
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.server.MutualTls;
-import dev.lockstep.repagent.Protocol;
 import java.nio.file.Path;
 import java.time.Duration;
 
@@ -24,24 +23,6 @@ public record HubOptions(
         Address monitor,
         MutualTls tls,
         Duration maxLag) {
-    /// Creates a configuration with a `maxLag` of 10 seconds.
-    public HubOptions(
-            Path directory,
-            Duration keep,
-            long spaceBytes,
-            Address agents,
-            Address exports,
-            Address monitor,
-            MutualTls tls) {
-        this(directory, keep, spaceBytes, agents, exports, monitor, tls, Protocol.DEFAULT_MAX_LAG);
-    }
-
-    /// @deprecated use [#directory]
-    @Deprecated
-    public Path folder() {
-        return directory;
-    }
-
     /// Rejects addresses that other hosts can reach without TLS, and a `maxLag` that cannot be met.
     ///
     /// @param insecure whether to allow them

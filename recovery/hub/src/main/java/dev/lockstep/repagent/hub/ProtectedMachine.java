@@ -72,7 +72,6 @@ final class ProtectedMachine implements Closeable {
         // A removal is mostly planned, so its last point is kept without the alert of the KeptPoints.
         space.setExceptions(
                 point -> disks.kept().isKept(point) || disks.points().precedesRemoval(point),
-                disks.kept()::isHeld,
                 () -> agents.waitingCount() > 0);
         this.events = new MachineEvents(name, hadFailed ? ProtectionState.FAILED : state(), sink);
     }
@@ -180,8 +179,8 @@ final class ProtectedMachine implements Closeable {
     }
 
     /// Returns the recovery points, oldest first.
-    List<RecoveryPoint> points() {
-        return journal().points().stream().map(RecoveryPoint::of).toList();
+    List<StartPoint> points() {
+        return journal().points();
     }
 
     /// Creates a named recovery point.

@@ -1,5 +1,6 @@
 package dev.lockstep.repagent.hub;
 
+import dev.lockstep.block.journal.StartPoint;
 import java.time.Instant;
 import java.util.Arrays;
 import java.util.List;
@@ -22,7 +23,7 @@ record Timeline(String name, long fromMs, long toMs, long bucketMs, List<Integer
     record Named(String name, long timeMs, boolean quiesced) {}
 
     /// Summarises recovery points in at most `buckets` buckets.
-    static Timeline of(String machine, List<RecoveryPoint> points, Instant now, int buckets) {
+    static Timeline of(String machine, List<StartPoint> points, Instant now, int buckets) {
         if (points.isEmpty()) {
             return new Timeline(
                     machine, now.toEpochMilli(), now.toEpochMilli(), BUCKET_MILLIS_MIN, List.of(), List.of());

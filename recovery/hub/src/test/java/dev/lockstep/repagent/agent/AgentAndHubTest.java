@@ -25,6 +25,7 @@ import dev.lockstep.qmp.Event;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpClient;
 import dev.lockstep.qmp.QmpServer;
+import dev.lockstep.repagent.Protocol;
 import dev.lockstep.repagent.TestTls;
 import dev.lockstep.repagent.hub.Hub;
 import dev.lockstep.repagent.hub.HubOptions;
@@ -73,14 +74,17 @@ class AgentAndHubTest {
 
     @BeforeEach
     void start_hub() throws IOException {
-        hub = opened.add(Hub.start(new HubOptions(
-                directory.resolve("replicas"),
-                Duration.ofHours(1),
-                Long.MAX_VALUE,
-                socket("hub"),
-                socket("past"),
-                socket("monitor"),
-                TestTls.NONE)));
+        hub = opened.add(Hub.start(
+                new HubOptions(
+                        directory.resolve("replicas"),
+                        Duration.ofHours(1),
+                        Long.MAX_VALUE,
+                        socket("hub"),
+                        socket("past"),
+                        socket("monitor"),
+                        TestTls.NONE,
+                        Protocol.DEFAULT_MAX_LAG),
+                new Hub.OwnUserOnly(false, false)));
     }
 
     @AfterEach
@@ -95,7 +99,8 @@ class AgentAndHubTest {
     private void createDisk(long bytes) throws IOException {
         file = new Gate(opened.add(FileDevice.create(FileOptions.of(directory.resolve("disk")), bytes)));
         AgentOptions options = AgentOptions.of("vm1", socket("hub"), null, null, false);
-        agent = opened.add(Agent.start(options, InstantSource.system(), SendQueue.LIMIT_BYTES, 10));
+        agent = opened.add(new Agent(options, InstantSource.system(), SendQueue.LIMIT_BYTES, 10));
+        agent.begin();
     }
 
     private Gate protect() throws IOException {

@@ -12,6 +12,7 @@ import dev.lockstep.nbd.client.RemoteOptions;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpClient;
 import dev.lockstep.qmp.QmpException;
+import dev.lockstep.repagent.Protocol;
 import dev.lockstep.repagent.TestTls;
 import dev.lockstep.repagent.hub.Hub;
 import dev.lockstep.repagent.hub.HubOptions;
@@ -35,14 +36,17 @@ final class AgentFixture implements AutoCloseable {
         Address agents = new Address.Unix(directory.resolve("hub"));
         exports = new Address.Unix(directory.resolve("exports"));
         monitor = new Address.Unix(directory.resolve("monitor"));
-        hub = Hub.start(new HubOptions(
-                directory.resolve("replicas"),
-                Duration.ofHours(1),
-                Long.MAX_VALUE,
-                agents,
-                exports,
-                monitor,
-                TestTls.NONE));
+        hub = Hub.start(
+                new HubOptions(
+                        directory.resolve("replicas"),
+                        Duration.ofHours(1),
+                        Long.MAX_VALUE,
+                        agents,
+                        exports,
+                        monitor,
+                        TestTls.NONE,
+                        Protocol.DEFAULT_MAX_LAG),
+                new Hub.OwnUserOnly(false, false));
         agent = Agent.start(AgentOptions.of("vm1", agents, null, null, false), InstantSource.system());
         guest = agent.protect("V1", disk, directory.resolve("log"));
         await().atMost(TIMEOUT).until(() -> agent.progress().state() == AgentStatus.State.PROTECTED);

@@ -141,7 +141,8 @@ class AgentModelTest {
         }
 
         private void startAgent() throws IOException {
-            agent = Agent.start(new AgentOptions("vm", address, null, null), InstantSource.system(), 256 << 10, 1);
+            agent = new Agent(new AgentOptions("vm", address, null, null), InstantSource.system(), 256 << 10, 1);
+            agent.begin();
             filters.clear();
             gates.clear();
             for (int disk = 0; disk < DISKS; disk++) {

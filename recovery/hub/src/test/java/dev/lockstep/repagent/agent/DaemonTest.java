@@ -20,6 +20,7 @@ import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpClient;
 import dev.lockstep.qmp.QmpException;
 import dev.lockstep.qmp.QmpServer;
+import dev.lockstep.repagent.Protocol;
 import dev.lockstep.repagent.TestTls;
 import dev.lockstep.repagent.hub.Hub;
 import dev.lockstep.repagent.hub.HubOptions;
@@ -127,8 +128,9 @@ class DaemonTest {
                 socket("hub"),
                 socket("past"),
                 socket("hub.mon"),
-                TestTls.NONE);
-        return Hub.start(options);
+                TestTls.NONE,
+                Protocol.DEFAULT_MAX_LAG);
+        return Hub.start(options, new Hub.OwnUserOnly(false, false));
     }
 
     @Slow

@@ -112,14 +112,17 @@ class ProtectionTest {
     void start() throws IOException {
         random.nextBytes(content);
         disk.write(0, ByteBuffer.wrap(content), WriteFlag.NONE);
-        hub = Hub.start(new HubOptions(
-                directory.resolve("replicas"),
-                Duration.ofHours(1),
-                Long.MAX_VALUE,
-                socket("hub"),
-                socket("past"),
-                socket("monitor"),
-                TestTls.NONE));
+        hub = Hub.start(
+                new HubOptions(
+                        directory.resolve("replicas"),
+                        Duration.ofHours(1),
+                        Long.MAX_VALUE,
+                        socket("hub"),
+                        socket("past"),
+                        socket("monitor"),
+                        TestTls.NONE,
+                        Protocol.DEFAULT_MAX_LAG),
+                new Hub.OwnUserOnly(false, false));
     }
 
     @AfterEach

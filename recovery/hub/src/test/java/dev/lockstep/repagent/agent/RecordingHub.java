@@ -121,7 +121,7 @@ final class RecordingHub implements Closeable {
             generation = new UUID(random.nextLong(), random.nextLong());
         }
         store();
-        send(channel, new Welcome(Protocol.VERSION, generation, confirmed, false));
+        send(channel, new Welcome(Protocol.VERSION, generation, confirmed, false, 0, 0));
         List<Message.Volume> volumes = ((ReportVmVolumes) channel.read()).volumes();
         if (volumes.size() < replica.length) {
             throw new IOException("a recovery point must cover all disks");
@@ -134,7 +134,7 @@ final class RecordingHub implements Closeable {
             receive(channel, channel.read());
             if (random.nextInt(10) == 0) {
                 store();
-                send(channel, new Ack(confirmed));
+                send(channel, new Ack(confirmed, Message.Ack.NOT_REPORTED));
             }
             if (random.nextInt(60) == 0) {
                 history.awaitSteps(random.nextInt(60));
@@ -276,7 +276,7 @@ final class RecordingHub implements Closeable {
 
     private void markIfDone(MessageChannel channel) throws IOException {
         if (asked.isEmpty()) {
-            send(channel, new Mark(false, "asked"));
+            send(channel, new Mark(false, "asked", false));
         }
     }
 
@@ -287,7 +287,7 @@ final class RecordingHub implements Closeable {
             lastExact = copy(replica);
         }
         if (!point.name().isEmpty() && asked.isEmpty()) {
-            send(channel, point.staleBytes() > 0 ? new StaleReq() : new Mark(false, "asked"));
+            send(channel, point.staleBytes() > 0 ? new StaleReq() : new Mark(false, "asked", false));
         }
     }
 

@@ -272,7 +272,8 @@ class ResyncRoundsTest {
 
         Machine(long diskBytes, long queueBytes) throws IOException {
             Address hub = new Address.Unix(directory.resolve("hub"));
-            agent = Agent.start(new AgentOptions("vm", hub, null, null), InstantSource.system(), queueBytes, 1);
+            agent = new Agent(new AgentOptions("vm", hub, null, null), InstantSource.system(), queueBytes, 1);
+            agent.begin();
             for (int i = 0; i < 2; i++) {
                 disks.add(new Disk(diskBytes));
                 replicas.add(new MemoryDevice(diskBytes));
@@ -282,7 +283,7 @@ class ResyncRoundsTest {
             try (ServerSocketChannel server = hub.openServerSocket()) {
                 channel = accept(server.bind(hub.socketAddress()));
             }
-            send(new Message.Welcome(Protocol.VERSION, new UUID(1, 1), 0, false));
+            send(new Message.Welcome(Protocol.VERSION, new UUID(1, 1), 0, false, 0, 0));
             var _ = receive(Message.ReportVmVolumes.class);
             send(new Message.StartProtect(0, "V0"));
             send(new Message.StartProtect(1, "V1"));
@@ -336,7 +337,7 @@ class ResyncRoundsTest {
         /// Waits until the agent has completed all that follows from the earlier messages.
         void mark() throws IOException {
             for (String name : List.of("first", "second")) {
-                send(new Message.Mark(false, name));
+                send(new Message.Mark(false, name, false));
                 Message.Point point;
                 do {
                     point = receive(Message.Point.class);

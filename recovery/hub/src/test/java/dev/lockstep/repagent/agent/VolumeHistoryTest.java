@@ -122,11 +122,11 @@ class VolumeHistoryTest {
     @Test
     void a_hub_without_tokens_that_has_lost_writes_gets_everything() throws IOException {
         Volume volume = open("V1", MIB);
-        volume.history.join(new Welcome(1, GENERATION, 10, false), outgoing);
+        volume.history.join(new Welcome(1, GENERATION, 10, false, 0, 0), outgoing);
         volume.stale.clear();
-        volume.history.join(new Welcome(1, GENERATION, 20, false), outgoing);
+        volume.history.join(new Welcome(1, GENERATION, 20, false, 0, 0), outgoing);
         assertEquals(0, volume.staleBytes());
-        volume.history.join(new Welcome(1, GENERATION, 19, false), outgoing);
+        volume.history.join(new Welcome(1, GENERATION, 19, false, 0, 0), outgoing);
         assertEquals(MIB, volume.staleBytes());
         volume.closeLog();
     }

@@ -63,7 +63,7 @@ final class FakeAgent implements Closeable {
     static FakeAgent connect(Address hub, String machine, UUID known, boolean suspects, byte[]... disks)
             throws IOException {
         MessageChannel channel = new MessageChannel(Dialer.DEFAULT.connect(hub, TIMEOUT));
-        channel.write(new Message.Hello(Protocol.VERSION, known, 0, machine));
+        channel.write(new Message.Hello(Protocol.VERSION, known, 0, machine, 0));
         channel.flush();
         Message answer = channel.read();
         if (!(answer instanceof Message.Welcome welcome)) {
@@ -148,7 +148,7 @@ final class FakeAgent implements Closeable {
         try {
             long staleBytes =
                     Arrays.stream(stale).mapToLong(BitSet::cardinality).sum() * CLUSTER;
-            send(new Message.Point(sequence, time.toEpochMilli(), staleBytes == 0, false, staleBytes, 0, 0, name));
+            send(new Message.Point(sequence, time.toEpochMilli(), staleBytes == 0, false, staleBytes, 0, 0, name, 0));
         } finally {
             lock.unlock();
         }

@@ -64,14 +64,17 @@ class HubTest {
     }
 
     private void start(Address listen, TestTls tls) throws IOException {
-        hub = Hub.start(new HubOptions(
-                directory.resolve("replicas"),
-                Duration.ofDays(1),
-                Long.MAX_VALUE,
-                listen,
-                Address.loopback(),
-                new Address.Unix(directory.resolve("monitor")),
-                tls));
+        hub = Hub.start(
+                new HubOptions(
+                        directory.resolve("replicas"),
+                        Duration.ofDays(1),
+                        Long.MAX_VALUE,
+                        listen,
+                        Address.loopback(),
+                        new Address.Unix(directory.resolve("monitor")),
+                        tls,
+                        Protocol.DEFAULT_MAX_LAG),
+                new Hub.OwnUserOnly(false, false));
     }
 
     @AfterEach
@@ -377,13 +380,13 @@ class HubTest {
         try (SocketChannel socket = Dialer.DEFAULT.connect(hub.agentAddress(), TIMEOUT)) {
             MessageChannel agent = new MessageChannel(
                     TlsChannel.handshake(socket, client.credentials().newEngine("127.0.0.1")));
-            agent.write(new Message.Hello(1, FakeAgent.NO_ID, 0, "no name"));
+            agent.write(new Message.Hello(1, FakeAgent.NO_ID, 0, "no name", 0));
             agent.flush();
             assertTrue(agent.read().toString().contains("invalid machine name 'no name'"));
         }
         try (SocketChannel socket = Dialer.DEFAULT.connect(hub.agentAddress(), TIMEOUT)) {
             MessageChannel agent = new MessageChannel(socket);
-            agent.write(new Message.Hello(1, FakeAgent.NO_ID, 0, "vm1"));
+            agent.write(new Message.Hello(1, FakeAgent.NO_ID, 0, "vm1", 0));
             agent.flush();
             assertThrows(IOException.class, agent::read);
         }

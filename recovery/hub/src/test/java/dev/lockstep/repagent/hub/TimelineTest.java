@@ -2,18 +2,19 @@ package dev.lockstep.repagent.hub;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
+import dev.lockstep.block.journal.StartPoint;
 import java.time.Instant;
 import java.util.List;
 import org.junit.jupiter.api.Test;
 
 class TimelineTest {
-    private static RecoveryPoint at(long second, String name) {
-        return new RecoveryPoint(second, Instant.ofEpochSecond(second), false, name);
+    private static StartPoint at(long second, String name) {
+        return new StartPoint(second, Instant.ofEpochSecond(second), false, name);
     }
 
     @Test
     void points_are_counted_from_the_oldest_until_now() {
-        List<RecoveryPoint> points = List.of(at(100, ""), at(101, "upgrade"), at(125, ""));
+        List<StartPoint> points = List.of(at(100, ""), at(101, "upgrade"), at(125, ""));
         assertEquals(
                 new Timeline(
                         "vm1",

@@ -91,7 +91,7 @@ public final class HubSite implements AutoCloseable {
                 socket("monitor"),
                 TestTls.NONE,
                 maxLag);
-        hub = SiteRuntime.on(clock, drive, () -> Hub.start(options));
+        hub = SiteRuntime.on(clock, drive, () -> Hub.start(options, new Hub.OwnUserOnly(false, false)));
     }
 
     public boolean isHubRunning() {

@@ -7,7 +7,7 @@ import dev.lockstep.repagent.Protocol;
 import java.util.UUID;
 
 /// Decides whether an agent's disk and the hub's replica may overwrite each other. Only the holder of the current token
-/// is the source. For a release without tokens, the generation takes the token's place. It does no I/O.
+/// is the source. For a disk without a token, the generation takes the token's place. It does no I/O.
 ///
 /// @param generation the generation that the hub expects of the source
 /// @param history the history of the hub's tokens; 0 if it has stored none
@@ -41,7 +41,6 @@ record Admission(
     /// The name of a rule, which the hub logs. For a machine, the last constant among its volumes is logged.
     enum Rule {
         CURRENT_TOKEN(Verdict.RESUME),
-        UNREPORTED_FILES(Verdict.KEEP_POINT),
         CHANGED_FILES(Verdict.KEEP_POINT),
         NEW_MACHINE(Verdict.COMPARE),
         FORGOTTEN_VOLUME(Verdict.COMPARE),
@@ -126,11 +125,7 @@ record Admission(
         if (disk.found.acknowledged() > confirmed) {
             return Rule.RESTORED_HUB;
         }
-        return switch (disk.files) {
-            case UNTOUCHED -> Rule.CURRENT_TOKEN;
-            case UNREPORTED -> Rule.UNREPORTED_FILES;
-            case CHANGED, OTHER_DATA -> Rule.CHANGED_FILES;
-        };
+        return disk.files == FileState.UNTOUCHED ? Rule.CURRENT_TOKEN : Rule.CHANGED_FILES;
     }
 
     /// Only the source of the failover, and a target that has been admitted before, need no consent.

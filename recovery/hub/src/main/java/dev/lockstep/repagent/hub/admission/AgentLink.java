@@ -9,7 +9,6 @@ import dev.lockstep.repagent.MessageChannel;
 import dev.lockstep.repagent.Protocol;
 import dev.lockstep.repagent.hub.storage.MachineRecord.Volume;
 import dev.lockstep.repagent.hub.storage.PointCatalog;
-import dev.lockstep.repagent.hub.storage.PointDelay;
 import dev.lockstep.repagent.hub.storage.Replica;
 import dev.lockstep.repagent.hub.storage.VolumeChange;
 import dev.lockstep.runtime.Deadline;
@@ -55,7 +54,6 @@ public final class AgentLink {
     private final MessageChannel channel;
     private final Replica replica;
     private final PointCatalog points;
-    private final PointDelay delay = new PointDelay();
     private final Deadline pointsFrom;
     private final List<Volume> volumes;
     private final Set<Integer> present;
@@ -343,7 +341,8 @@ public final class AgentLink {
                     throw new IOException("invalid recovery point name '%s'".formatted(point.name()));
                 }
                 boolean isKept = point.exact() && pointsFrom.hasPassed();
-                long taken = delay.takenMillis(point, Time.millis());
+                // The agent cannot convert its clock before the first acknowledgement.
+                long taken = point.hubMillis() == 0 ? Time.millis() : Math.min(Time.millis(), point.hubMillis());
                 if (isKept && rounds.repairBefore(point, present)) {
                     mark(point.name(), point.quiesced());
                     return true;

@@ -35,13 +35,10 @@ record Assessment(Map<String, Rule> rules, Set<String> foreign, Set<String> scan
             MachineDisks disks,
             boolean mayDiffer) {
         Assessment all = new Assessment(new TreeMap<>(), new TreeSet<>(), new TreeSet<>(), new TreeSet<>());
-        // An agent that has used a sequence number has had its disks open since an earlier admission.
-        FileState unreported = hello.sequence() == 0 ? FileState.UNREPORTED : FileState.UNTOUCHED;
         boolean hasKnownDisk = false;
         for (HistoryRes each : evidence) {
             if (!disks.isForgotten(each.volume())) {
-                FileState files = each.files() == FileState.UNREPORTED ? unreported : each.files();
-                Disk disk = new Disk(source.of(each.volume()), each.position(), each.generation(), files);
+                Disk disk = new Disk(source.of(each.volume()), each.position(), each.generation(), each.files());
                 all.rules.put("its disk " + each.volume(), admission.decide(disk));
                 all.classify(admission, each.volume(), disk, each.content(), disks.record());
                 hasKnownDisk = true;
@@ -51,7 +48,9 @@ record Assessment(Map<String, Rule> rules, Set<String> foreign, Set<String> scan
             }
         }
         if (!hasKnownDisk) {
-            Disk disk = new Disk(Position.NONE, Position.NONE, hello.generation(), unreported);
+            // An agent that has used a sequence number has had its disks open since an earlier admission.
+            FileState files = hello.sequence() == 0 ? FileState.CHANGED : FileState.UNTOUCHED;
+            Disk disk = new Disk(Position.NONE, Position.NONE, hello.generation(), files);
             Rule rule = admission.decide(disk);
             all.rules.put("its data", mayDiffer ? Collections.max(List.of(rule, Rule.RESTORED_HUB)) : rule);
             for (MachineRecord.Volume volume : disks.record().volumes()) {

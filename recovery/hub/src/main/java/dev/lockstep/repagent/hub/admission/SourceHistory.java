@@ -2,7 +2,6 @@ package dev.lockstep.repagent.hub.admission;
 
 import dev.lockstep.block.journal.LocalDirectory;
 import dev.lockstep.qmp.Json;
-import dev.lockstep.repagent.FileState;
 import dev.lockstep.repagent.Message.HistoryRes;
 import dev.lockstep.repagent.Position;
 import dev.lockstep.runtime.Time;
@@ -73,11 +72,9 @@ public final class SourceHistory {
         return Math.max(Math.max(used, latest().token()) + 1, Time.now().toEpochMilli());
     }
 
-    /// Records a position that the agent has reported during its connection. 0.2.0-beta7 also reports positions that it
-    /// has failed to store, so its reports never advance the token.
+    /// Records a position that the agent has reported during its connection.
     void advance(HistoryRes report) {
-        long token = report.position().token();
-        if (token != 0 && (token == of(report.volume()).token() || report.files() != FileState.UNREPORTED)) {
+        if (report.position().token() != 0) {
             store(List.of(report.volume()), report.position());
         }
     }

@@ -35,7 +35,7 @@ final class CatchUp {
     }
 
     /// Records the agent's reply to a request for a point, and returns whether the hub has all writes. That takes two
-    /// exact points without a write between them, because an older agent does not fence its guest.
+    /// exact points without a write between them, because an agent need not fence its guest.
     boolean isCompleteAt(Message.Point reply) {
         Message.Point before = lastReply;
         lastReply = reply;

@@ -42,7 +42,6 @@ class AdmissionTest {
             # touched or moved files, a write from outside, an agent of the previous release
             1 5 90, 1 5 90,  same,      CHANGED,    CHANGED_FILES,       DEPOSED_SOURCE
             1 5 90, 1 5 90,  same,      OTHER_DATA, CHANGED_FILES,       OTHER_DATA
-            1 5 90, 1 5 90,  same,      UNREPORTED, UNREPORTED_FILES,    DEPOSED_SOURCE
             # a restored hub
             1 5 90, 1 5 101, same,      UNTOUCHED,  RESTORED_HUB,        LOST_WRITES
             1 5 90, 1 8 100, other,     UNTOUCHED,  OTHER_GENERATION,    SOURCE_AGAIN
@@ -58,15 +57,15 @@ class AdmissionTest {
             # an unfinished failback: its target, an abandoned target, a target of an earlier release
             1 5 90, 1 5 90,  returning, UNTOUCHED,  OTHER_GENERATION,    FAILBACK_TARGET
             1 5 90, 1 4 90,  returning, UNTOUCHED,  OLDER_TOKEN,         OLDER_TOKEN
-            0 0 0,  0 0 0,   returning, UNREPORTED, OTHER_GENERATION,    FAILBACK_TARGET
+            0 0 0,  0 0 0,   returning, CHANGED,    OTHER_GENERATION,    FAILBACK_TARGET
             # a lost bitmap or a clone, and the disk of another machine
             1 5 90, 0 0 0,   none,      UNTOUCHED,  NO_TOKEN,            NO_TOKEN
             1 5 90, 2 9 90,  other,     UNTOUCHED,  FOREIGN_TOKEN,       FOREIGN_TOKEN
             0 0 0,  2 9 90,  other,     UNTOUCHED,  FOREIGN_TOKEN,       FOREIGN_TOKEN
             # a release without tokens
-            0 0 0,  0 0 0,   related,   UNREPORTED, OTHER_GENERATION,    UNKNOWN_GENERATION
-            0 0 0,  0 0 0,   other,     UNREPORTED, UNKNOWN_GENERATION,  UNKNOWN_GENERATION
-            0 0 0,  0 0 0,   none,      UNREPORTED, NO_TOKEN,            NO_TOKEN
+            0 0 0,  0 0 0,   related,   CHANGED,    OTHER_GENERATION,    UNKNOWN_GENERATION
+            0 0 0,  0 0 0,   other,     CHANGED,    UNKNOWN_GENERATION,  UNKNOWN_GENERATION
+            0 0 0,  0 0 0,   none,      CHANGED,    NO_TOKEN,            NO_TOKEN
             """)
     void a_disk_is_admitted_by_its_token(
             String known, String found, String generation, FileState files, Rule replicating, Rule recovered) {

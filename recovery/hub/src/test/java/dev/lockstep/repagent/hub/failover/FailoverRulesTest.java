@@ -33,7 +33,7 @@ class FailoverRulesTest {
             sequence += left < 0 ? 0 : writes;
             if (replies
                     && rule.isCompleteAt(
-                            new Message.Point(sequence, 0, left <= 0, false, Math.max(0, left), 0, 0, ""))) {
+                            new Message.Point(sequence, 0, left <= 0, false, Math.max(0, left), 0, 0, "", 0))) {
                 result = "complete at " + second;
             } else if (rule.obstacle(Duration.ofSeconds(second), Math.min(second, sendsFor), sequence) != null) {
                 result = (rule.wasReachable() ? "fails at " : "unreachable at ") + second;

@@ -71,18 +71,6 @@ class PointTimesTest {
     }
 
     @Test
-    void the_delay_of_a_released_agent_is_measured_from_its_last_prompt_point() {
-        PointDelay delay = new PointDelay();
-        assertEquals(0, delay.takenMillis(point(NOON, 0), 0));
-        assertEquals(1000, delay.takenMillis(point(NOON + 1000, 1 << 20), 30_000));
-        assertEquals(31_000, delay.takenMillis(point(NOON - 900_000, 0), 31_000));
-    }
-
-    private static Message.Point point(long time, long waitingBytes) {
-        return new Message.Point(0, time, true, false, 0, waitingBytes, 0, "");
-    }
-
-    @Test
     void an_epoch_lasts_until_a_volume_changes_or_a_clock_jumps() {
         Epoch first = new Epoch(1, List.of(512L), 0);
         Epoch grown = new Epoch(5, List.of(1024L), 0);
