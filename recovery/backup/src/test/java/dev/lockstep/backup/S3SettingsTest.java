@@ -28,11 +28,11 @@ class S3SettingsTest {
         Path aws = Files.createDirectory(home.resolve(".aws"));
         Files.writeString(
                 aws.resolve("credentials"),
-                "# keys\r\n[default]\r\naws_access_key_id=other\r\n[site]\r\n  aws_access_key_id = id\r\n  aws_secret_access_key = “a=b#c” \r\n",
+                "# keys\r\n[default]\r\naws_access_key_id=other\r\n[site]\r\nAWS_ACCESS_KEY_ID = id\r\naws_secret_access_key = 'a=b#c' \r\n",
                 Charset.forName(charset));
         Files.writeString(
                 aws.resolve("config"),
-                "[profile site]\nregion = eu-1 ; near\nservices = own\nca_bundle = ~/ca\n[services own]\nsqs =\n  endpoint_url = x\ns3 =\n  endpoint_url = https://localhost:443/\n");
+                "[profile site]\nregion = eu-1 ; near\nservices = own\nca_bundle = ~/ca\n[services own]\nsqs =\n  endpoint_url = x\ns3 =\n  endpoint_url = https://localhost:443/\nsns =\n  endpoint_url = https://other.test\n");
         Files.writeString(home.resolve("ca"), "pem");
         Map<String, String> variables = new HashMap<>(Map.of("HOME", home.toString(), "AWS_PROFILE", "site"));
         S3Settings settings = S3Settings.fromEnvironment(variables);

@@ -4,33 +4,65 @@ import dev.lockstep.block.text.TextFile;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
-import java.util.HashMap;
-import java.util.Locale;
 import java.util.Map;
 import java.util.Objects;
+import java.util.TreeMap;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
+import software.amazon.awssdk.profiles.Profile;
+import software.amazon.awssdk.profiles.ProfileFile;
 
 /// The variables of the AWS tools, and the selected profile in their configuration and credentials files.
 final class AwsProfile {
+    private static final String CONFIG = "AWS_CONFIG_FILE";
+    private static final String CREDENTIALS = "AWS_SHARED_CREDENTIALS_FILE";
+
     private final Map<String, String> variables;
     private final String name;
     private final Path credentialsFile;
-    private final Map<String, String> settings = new HashMap<>();
+
+    /// A key below `s3 =` is named `s3.KEY`. As in the AWS CLI, the case of a key is ignored.
+    private final Map<String, String> settings = new TreeMap<>(String.CASE_INSENSITIVE_ORDER);
 
     AwsProfile(Map<String, String> variables) throws IOException {
         this.variables = variables;
         name = Objects.requireNonNullElse(variable("AWS_PROFILE"), "default");
-        credentialsFile =
-                path(Objects.requireNonNullElse(variable("AWS_SHARED_CREDENTIALS_FILE"), "~/.aws/credentials"));
-        Map<String, Map<String, String>> config =
-                read("AWS_CONFIG_FILE", path(Objects.requireNonNullElse(variable("AWS_CONFIG_FILE"), "~/.aws/config")));
-        settings.putAll(config.getOrDefault("profile " + name, config.getOrDefault(name, Map.of())));
-        settings.putAll(read("AWS_SHARED_CREDENTIALS_FILE", credentialsFile).getOrDefault(name, Map.of()));
+        credentialsFile = path(Objects.requireNonNullElse(variable(CREDENTIALS), "~/.aws/credentials"));
+        Path configFile = path(Objects.requireNonNullElse(variable(CONFIG), "~/.aws/config"));
+        // A file must exist only if its variable is set.
+        if (variable(CONFIG) != null || Files.exists(configFile)) {
+            read(configFile, ProfileFile.Type.CONFIGURATION);
+        }
+        if (variable(CREDENTIALS) != null || Files.exists(credentialsFile)) {
+            read(credentialsFile, ProfileFile.Type.CREDENTIALS);
+        }
+        // The SDK keeps quotes, which are never part of a key, a region or a URL.
+        settings.replaceAll((_, value) -> TextFile.strip(value).replaceFirst("^([\"'])(.*)\\1$", "$2"));
+        settings.values().removeIf(String::isEmpty);
         if (settings.isEmpty() && variable("AWS_PROFILE") != null) {
             throw new IOException("cannot find %s. Add it, or correct AWS_PROFILE".formatted(describe()));
         }
-        settings.putAll(config.getOrDefault("services " + settings.get("services"), Map.of()));
+    }
+
+    /// Adds the profile's settings in a file, and those of its `services` section. Errors do not quote the line, which
+    /// may hold a secret.
+    private void read(Path file, ProfileFile.Type type) throws IOException {
+        TextFile text = TextFile.read(file);
+        // Rejects a wrong encoding, except in comments.
+        var _ = text.statements("#", ";");
+        try {
+            ProfileFile parsed =
+                    ProfileFile.builder().type(type).content(text.lenientText()).build();
+            parsed.profile(name).map(Profile::properties).ifPresent(settings::putAll);
+            parsed.getSection("services", settings.getOrDefault("services", ""))
+                    .map(Profile::properties)
+                    .ifPresent(settings::putAll);
+        } catch (IllegalArgumentException | IndexOutOfBoundsException e) {
+            throw new IOException(
+                    "cannot read %s: %s. Write [PROFILE], followed by lines of the form KEY = VALUE without indentation"
+                            .formatted(file, e.getMessage()),
+                    e);
+        }
     }
 
     String describe() {
@@ -67,44 +99,5 @@ final class AwsProfile {
                         Objects.requireNonNullElse(variable("HOME"), System.getProperty("user.home")),
                         file.substring(2))
                 : Path.of(file);
-    }
-
-    /// Returns the settings by section. An indented key below `s3 =` is named `s3.KEY`. Errors do not quote the line,
-    /// which may hold a secret.
-    ///
-    /// @param variable if it is set, the file must exist
-    private Map<String, Map<String, String>> read(String variable, Path file) throws IOException {
-        Map<String, Map<String, String>> sections = new HashMap<>();
-        if (variable(variable) == null && !Files.exists(file)) {
-            return sections;
-        }
-        Map<String, String> section = null;
-        String parent = "";
-        for (TextFile.Line line : TextFile.read(file).lines()) {
-            String text = TextFile.strip(line.text()).replaceFirst("(^|\\s+)[#;].*", "");
-            if (text.isEmpty()) {
-                continue;
-            }
-            line.requireDecoded();
-            parent = Character.isWhitespace(line.text().charAt(0)) ? parent : "";
-            int equals = text.indexOf('=');
-            if (text.startsWith("[") && text.endsWith("]")) {
-                section = sections.computeIfAbsent(
-                        TextFile.strip(text.substring(1, text.length() - 1)).replaceAll("\\s+", " "),
-                        _ -> new HashMap<>());
-            } else if (equals < 1 || section == null) {
-                throw line.error("expected [PROFILE], followed by lines of the form KEY = VALUE");
-            } else {
-                String key = TextFile.strip(text.substring(0, equals)).toLowerCase(Locale.ROOT);
-                String value = TextFile.straightenQuotes(TextFile.strip(text.substring(equals + 1)))
-                        .replaceFirst("^([\"'])(.*)\\1$", "$2");
-                if (!value.isEmpty()) {
-                    section.put(parent + key, value);
-                } else if (parent.isEmpty()) {
-                    parent = key + ".";
-                }
-            }
-        }
-        return sections;
     }
 }
