@@ -194,7 +194,7 @@ class S3RepositoryTest extends RepositoryContract {
                     unprotected.manifest().backups().getFirst().disks().getFirst();
             assertError(
                     "a prune has removed it",
-                    () -> Restorer.restore(unprotected, pruned, target, Restorer.Format.RAW, false));
+                    () -> Restorer.restore(unprotected, pruned, target, Restorer.Format.RAW, true));
             assertEquals("kept", Files.readString(target));
         }
         assertClean();
