@@ -95,7 +95,7 @@ public final class HttpDevice implements BlockDevice, Drainable, Reopenable {
                     if (isStopping()) {
                         throw endpoint.failure(e.getMessage() + " (not retried, because Lockstep is stopping)");
                     }
-                    int seconds = e instanceof WebServer.BusyException ? endpoint.retrySeconds : limitSeconds;
+                    int seconds = e instanceof HttpEndpoint.BusyException ? endpoint.retrySeconds : limitSeconds;
                     failedNanos = failures == 0 ? System.nanoTime() : failedNanos;
                     if (System.nanoTime() - failedNanos >= TimeUnit.SECONDS.toNanos(seconds)) {
                         throw endpoint.failure("%s%s (retried for %d s). Check the server and the network"

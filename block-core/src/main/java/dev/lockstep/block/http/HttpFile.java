@@ -5,7 +5,7 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Digests;
 import dev.lockstep.block.Urls;
-import dev.lockstep.block.http.WebServer.Reply;
+import dev.lockstep.block.http.HttpEndpoint.Reply;
 import java.io.EOFException;
 import java.io.IOException;
 import java.io.InputStream;
@@ -57,7 +57,7 @@ public final class HttpFile {
     HttpFile(HttpEndpoint endpoint) throws IOException {
         this.endpoint = endpoint;
         try (Reply reply = endpoint.get(endpoint.url, 0, HEAD_BYTES)) {
-            target = reply.url;
+            target = reply.url();
             version = readVersion(reply);
         }
         equivalent = version;
@@ -79,7 +79,7 @@ public final class HttpFile {
         Pattern page = reply.header("Content-Type").matches("(?i).*html.*") ? MARKUP : HTML;
         if (page.matcher(new String(bytes.array(), UTF_8)).lookingAt()) {
             throw endpoint.failure("%s is a web page, perhaps for signing in. Check the URL and the credentials"
-                    .formatted(Urls.name(reply.url)));
+                    .formatted(Urls.name(reply.url())));
         }
         return response.version(Integer.toUnsignedLong(Digests.crc32c(bytes.flip())));
     }
@@ -128,7 +128,7 @@ public final class HttpFile {
 
     private void receive(Response response, long offset, List<ByteBuffer> buffers, IntConsumer onFull)
             throws IOException {
-        InputStream body = response.reply().message.getEntity().getContent();
+        InputStream body = response.reply().message().getEntity().getContent();
         long progressNanos = System.nanoTime();
         long at = offset;
         for (int index = 0; at < response.end(); index++) {
@@ -177,12 +177,12 @@ public final class HttpFile {
             HttpFileVersion found = response.version(version.head());
             if (!found.equals(version) && !found.equals(equivalent)) {
                 requireSame(found);
-                try (Reply first = endpoint.get(reply.url, 0, HEAD_BYTES)) {
+                try (Reply first = endpoint.get(reply.url(), 0, HEAD_BYTES)) {
                     requireSame(readVersion(first));
                 }
                 equivalent = found;
             }
-            target = reply.url;
+            target = reply.url();
             return response;
         } catch (IOException e) {
             reply.close();
@@ -197,7 +197,7 @@ public final class HttpFile {
     }
 
     private Response validate(Reply reply, long offset, long end) throws IOException {
-        int status = reply.message.getCode();
+        int status = reply.message().getCode();
         if (reply.isTransient()) {
             throw new IOException("the server returns status " + status);
         } else if (status == 416) {
@@ -205,12 +205,12 @@ public final class HttpFile {
         } else if (status != 200 && status != 206) {
             throw endpoint.failure("the server returns status %d. Check the URL and the credentials".formatted(status));
         } else if (COMPRESSION
-                .matcher(Arrays.toString(reply.message.getHeaders("Content-Encoding")))
+                .matcher(Arrays.toString(reply.message().getHeaders("Content-Encoding")))
                 .find()) {
             // S3 returns whatever an upload has stored in this header, such as aws-chunked, with the plain data.
             throw endpoint.failure("the response has a Content-Encoding. Turn the server's compression off");
         }
-        long length = reply.message.getEntity().getContentLength();
+        long length = reply.message().getEntity().getContentLength();
         if (status == 206) {
             Matcher range = RANGE.matcher(reply.header("Content-Range"));
             long last =
@@ -228,7 +228,7 @@ public final class HttpFile {
         if (!isCovered || !reply.header("Accept-Ranges").equalsIgnoreCase("bytes")) {
             throw endpoint.failure(("%s ignores range requests. If it is a sign-in page, check the credentials."
                             + " Otherwise enable ranges, or download the file first")
-                    .formatted(Urls.name(reply.url)));
+                    .formatted(Urls.name(reply.url())));
         }
         return new Response(reply, length, length);
     }

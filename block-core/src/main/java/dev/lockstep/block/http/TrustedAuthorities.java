@@ -5,6 +5,7 @@ import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.text.TextFile;
 import java.io.ByteArrayInputStream;
 import java.io.IOException;
+import java.net.IDN;
 import java.net.Socket;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
@@ -14,28 +15,29 @@ import java.security.KeyStore;
 import java.security.cert.Certificate;
 import java.security.cert.CertificateException;
 import java.security.cert.CertificateFactory;
-import java.security.cert.X509Certificate;
-import java.util.Collection;
 import java.util.List;
 import javax.net.ssl.SNIServerName;
 import javax.net.ssl.SSLContext;
-import javax.net.ssl.SSLException;
+import javax.net.ssl.SSLHandshakeException;
 import javax.net.ssl.SSLParameters;
 import javax.net.ssl.SSLSocket;
 import javax.net.ssl.SSLSocketFactory;
 import javax.net.ssl.StandardConstants;
-import javax.net.ssl.TrustManager;
-import javax.net.ssl.TrustManagerFactory;
-import javax.net.ssl.X509TrustManager;
+import org.apache.hc.client5.http.ssl.DefaultHostnameVerifier;
+import org.apache.hc.client5.http.ssl.TrustAllStrategy;
+import org.apache.hc.core5.ssl.SSLContexts;
+import org.apache.hc.core5.ssl.TrustStrategy;
 import org.jspecify.annotations.Nullable;
 
 /// The certificate authorities that an HTTPS client accepts. They are loaded by the first connection that uses TLS.
 public final class TrustedAuthorities {
     private static final String SYSTEM = "/etc/ssl/certs/ca-certificates.crt";
-    private static final Integer DNS_NAME = 2;
 
     final boolean verifies;
-    private final String file;
+
+    /// Null stands for the authorities of the Java runtime.
+    private final @Nullable String file;
+
     private volatile @Nullable SSLSocketFactory sockets;
 
     /// Accepts the authorities in a PEM file, by default `SSL_CERT_FILE` or the system's; or else any server.
@@ -44,50 +46,35 @@ public final class TrustedAuthorities {
         this.file = file != null ? file : System.getenv().getOrDefault("SSL_CERT_FILE", SYSTEM);
     }
 
-    /// Starts TLS on a connection, and checks that the certificate is valid for `host`.
-    SSLSocket secure(Socket plain, String host, int port) throws IOException {
-        String name = host.replaceFirst("\\.$|%.*", "");
-        SSLSocket socket = (SSLSocket) factory().createSocket(plain, name, port, true);
-        SSLParameters parameters = socket.getSSLParameters();
-        // The JDK neither sends nor matches a name with an underscore, as containers and older S3 buckets have.
-        boolean hasUnderscore = name.contains("_");
-        parameters.setEndpointIdentificationAlgorithm(verifies && !hasUnderscore ? "HTTPS" : null);
-        if (!name.matches("[\\d.]+|.*:.*")) {
-            byte[] encoded = name.getBytes(StandardCharsets.US_ASCII);
-            parameters.setServerNames(List.of(new SNIServerName(StandardConstants.SNI_HOST_NAME, encoded) {}));
-        }
-        socket.setSSLParameters(parameters);
-        socket.startHandshake();
-        if (verifies && hasUnderscore) {
-            requireName((X509Certificate) socket.getSession().getPeerCertificates()[0], name);
-        }
-        return socket;
+    /// Accepts the authorities in a PEM text, which is parsed at once, or with null those of the Java runtime.
+    public TrustedAuthorities(@Nullable String pem) throws IOException, GeneralSecurityException {
+        verifies = true;
+        file = null;
+        sockets = pem == null ? null : trusting(pem);
     }
 
-    private static void requireName(X509Certificate certificate, String name) throws SSLException {
-        String wildcard = name.replaceFirst("^[^.]+(?=\\.[^.]+\\.)", "*");
-        try {
-            Collection<List<?>> names = certificate.getSubjectAlternativeNames();
-            if (names == null
-                    || names.stream()
-                            .filter(entry -> DNS_NAME.equals(entry.getFirst()))
-                            .map(entry -> (String) entry.get(1))
-                            .noneMatch(it -> it.equalsIgnoreCase(name) || it.equalsIgnoreCase(wildcard))) {
-                throw new CertificateException("it is for other names");
-            }
-        } catch (CertificateException e) {
-            throw new SSLException(e);
+    /// Starts TLS on a connection, and checks that the certificate is valid for `host`.
+    SSLSocket secure(Socket plain, String host, int port) throws IOException {
+        String name = IDN.toASCII(host.replaceAll("[\\[\\]]|\\.$|%.*", ""));
+        SSLSocket socket = (SSLSocket) factory().createSocket(plain, name, port, true);
+        // The JDK neither sends nor matches a name with an underscore, as containers and older S3 buckets have.
+        if (!name.matches("[\\d.]+|.*:.*")) {
+            SSLParameters parameters = socket.getSSLParameters();
+            byte[] encoded = name.getBytes(StandardCharsets.US_ASCII);
+            parameters.setServerNames(List.of(new SNIServerName(StandardConstants.SNI_HOST_NAME, encoded) {}));
+            socket.setSSLParameters(parameters);
         }
+        socket.startHandshake();
+        if (verifies && !new DefaultHostnameVerifier().verify(name, socket.getSession())) {
+            throw new SSLHandshakeException("it is for other names", new CertificateException("it is for other names"));
+        }
+        return socket;
     }
 
     private SSLSocketFactory factory() throws BlockException {
         try {
             if (sockets == null) {
-                sockets = !verifies
-                        ? sockets(new AnyServer())
-                        : file.equals(SYSTEM) && Files.notExists(Path.of(file))
-                                ? SSLContext.getDefault().getSocketFactory()
-                                : trusting(TextFile.read(Path.of(file)).text());
+                sockets = load();
             }
             return sockets;
         } catch (IOException | GeneralSecurityException e) {
@@ -98,10 +85,18 @@ public final class TrustedAuthorities {
         }
     }
 
+    private SSLSocketFactory load() throws IOException, GeneralSecurityException {
+        if (!verifies) {
+            return sockets(emptyStore(), TrustAllStrategy.INSTANCE);
+        }
+        return file == null || (file.equals(SYSTEM) && Files.notExists(Path.of(file)))
+                ? SSLContext.getDefault().getSocketFactory()
+                : trusting(TextFile.read(Path.of(file)).text());
+    }
+
     /// Returns sockets that accept only the authorities in a PEM text.
-    public static SSLSocketFactory trusting(String pem) throws IOException, GeneralSecurityException {
-        KeyStore store = KeyStore.getInstance(KeyStore.getDefaultType());
-        store.load(null, null);
+    private static SSLSocketFactory trusting(String pem) throws IOException, GeneralSecurityException {
+        KeyStore store = emptyStore();
         for (Certificate certificate : CertificateFactory.getInstance("X.509")
                 .generateCertificates(new ByteArrayInputStream(pem.getBytes(StandardCharsets.UTF_8)))) {
             store.setCertificateEntry("ca" + store.size(), certificate);
@@ -109,27 +104,17 @@ public final class TrustedAuthorities {
         if (store.size() == 0) {
             throw new CertificateException("it has no certificate");
         }
-        TrustManagerFactory trust = TrustManagerFactory.getInstance(TrustManagerFactory.getDefaultAlgorithm());
-        trust.init(store);
-        return sockets(trust.getTrustManagers());
+        return sockets(store, null);
     }
 
-    private static SSLSocketFactory sockets(TrustManager... trust) throws GeneralSecurityException {
-        SSLContext context = SSLContext.getInstance("TLS");
-        context.init(null, trust, null);
-        return context.getSocketFactory();
+    private static KeyStore emptyStore() throws IOException, GeneralSecurityException {
+        KeyStore store = KeyStore.getInstance(KeyStore.getDefaultType());
+        store.load(null, null);
+        return store;
     }
 
-    private static final class AnyServer implements X509TrustManager {
-        @Override
-        public void checkClientTrusted(X509Certificate[] chain, String type) {}
-
-        @Override
-        public void checkServerTrusted(X509Certificate[] chain, String type) {}
-
-        @Override
-        public X509Certificate[] getAcceptedIssuers() {
-            return new X509Certificate[0];
-        }
+    private static SSLSocketFactory sockets(KeyStore store, @Nullable TrustStrategy exceptions)
+            throws GeneralSecurityException {
+        return SSLContexts.custom().loadTrustMaterial(store, exceptions).build().getSocketFactory();
     }
 }

@@ -351,6 +351,13 @@ class HttpDeviceTest {
     }
 
     @Test
+    void the_path_is_sent_as_it_is_and_no_upgrade_is_requested() throws IOException {
+        check(open("url", server.url.replace("/disk", "//a/../%2F+?b=%20+")), 0, 512);
+        assertEquals("//a/../%2F+?b=%20+", server.seen.getLast().path);
+        assertFalse(server.seen.getLast().request.containsKey("Upgrade"));
+    }
+
+    @Test
     void a_login_in_a_redirect_is_sent_to_its_target() throws IOException {
         Server mirror = new Server();
         server.fault = it -> it.redirect(mirror.url.replace("//", "//u:%70@"));

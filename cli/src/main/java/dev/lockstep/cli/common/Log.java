@@ -104,7 +104,10 @@ public final class Log {
     /// Returns whether the named logger writes messages of this level.
     public static boolean isEnabled(Level level, String name) {
         int least = threshold;
-        if (name.startsWith(LIBRARY)) {
+        if (name.startsWith("org.apache.hc.") || name.startsWith("software.amazon.")) {
+            // These libraries quote request headers and lines of the credentials file.
+            least = OFF;
+        } else if (name.startsWith(LIBRARY)) {
             boolean all = least == Level.TRACE.toInt();
             least = all ? Level.DEBUG.toInt() : Math.max(least, Level.ERROR.toInt());
         } else if (!explicit && name.startsWith(STATE_CHANGES)) {

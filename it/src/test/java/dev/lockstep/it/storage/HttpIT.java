@@ -196,6 +196,10 @@ class HttpIT {
         fails("is not accepted", info + "HTTPS/raw");
         fails("is not accepted", "img info HTTP/up");
         fails("is not accepted", info + otherName + "/raw,cainfo=ca.pem");
+        // The second image must not reuse the unverified connection of the first.
+        fails(
+                "is not accepted",
+                "img compare --image-opts driver=https,sslverify=off,url=HTTPS/raw driver=https,url=HTTPS/raw");
         fails("not encrypted", info + "HTTPS/down,cainfo=ca.pem");
         succeed(info + "HTTPS/down,sslverify=off");
         fails("cannot use the CA file", info + "HTTPS/raw,cainfo=users");

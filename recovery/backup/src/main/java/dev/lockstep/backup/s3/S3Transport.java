@@ -2,16 +2,10 @@ package dev.lockstep.backup.s3;
 
 import com.github.davidmoten.aws.lw.client.internal.auth.AwsSignatureVersion4;
 import dev.lockstep.block.http.TrustedAuthorities;
-import java.io.ByteArrayOutputStream;
-import java.io.EOFException;
+import dev.lockstep.block.http.WebClient;
 import java.io.IOException;
-import java.io.InputStream;
-import java.io.OutputStream;
-import java.net.HttpRetryException;
-import java.net.HttpURLConnection;
 import java.net.SocketTimeoutException;
 import java.net.URI;
-import java.net.URL;
 import java.net.URLEncoder;
 import java.nio.charset.StandardCharsets;
 import java.security.GeneralSecurityException;
@@ -28,23 +22,27 @@ import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.stream.Collectors;
-import javax.net.ssl.HttpsURLConnection;
-import javax.net.ssl.SSLSocketFactory;
-import org.jspecify.annotations.Nullable;
+import org.apache.commons.io.input.ProxyInputStream;
+import org.apache.commons.io.output.ProxyOutputStream;
+import org.apache.hc.client5.http.classic.methods.HttpUriRequestBase;
+import org.apache.hc.core5.http.ClassicHttpResponse;
+import org.apache.hc.core5.http.ContentType;
+import org.apache.hc.core5.http.HttpEntity;
+import org.apache.hc.core5.http.io.entity.EntityTemplate;
 
 /// Signs and sends single requests to a bucket. Thread-safe.
 final class S3Transport {
     /// How long a request may go without sending or receiving a byte.
     private static final Duration STALL_TIMEOUT = Duration.ofSeconds(60);
 
-    private static final int CONNECT_TIMEOUT_MILLIS = 10_000;
+    private static final int CONNECT_TIMEOUT_SECONDS = 10;
 
     /// The longest reply, which bounds the size of a manifest.
     private static final int REPLY_BYTES_MAX = 64 << 20;
 
     private final S3Settings settings;
     private final String bucketUrl;
-    private final @Nullable SSLSocketFactory sockets;
+    private final TrustedAuthorities trust;
 
     /// @param key the object, or an empty string for the bucket
     record Request(String method, String key, Map<String, String> query, Map<String, String> headers, Payload payload) {
@@ -56,21 +54,17 @@ final class S3Transport {
     S3Transport(S3Settings settings, String bucket) throws IOException {
         this.settings = settings;
         bucketUrl = settings.url(bucket);
-        sockets = settings.certificates() == null ? null : trusting(settings.certificates());
-    }
-
-    S3Settings settings() {
-        return settings;
-    }
-
-    private static SSLSocketFactory trusting(String pem) throws IOException {
         try {
-            return TrustedAuthorities.trusting(pem);
+            trust = new TrustedAuthorities(settings.certificates());
         } catch (GeneralSecurityException e) {
             throw new IOException(
                     "cannot use the CA bundle for S3: %s. Set AWS_CA_BUNDLE to a PEM file".formatted(e.getMessage()),
                     e);
         }
+    }
+
+    S3Settings settings() {
+        return settings;
     }
 
     /// Sends a request once. A socket write has no time-out, so this runs on a virtual thread, whose interrupt closes
@@ -91,10 +85,6 @@ final class S3Transport {
             throw new SocketTimeoutException(
                     "the server has not responded for %d s".formatted(STALL_TIMEOUT.toSeconds()));
         } catch (ExecutionException e) {
-            if (e.getCause() instanceof HttpRetryException rejected) {
-                // The JDK discards the reply if a request with a body gets status 401.
-                return new Reply(rejected.responseCode(), Map.of(), new byte[0]);
-            }
             throw e.getCause() instanceof IOException failure ? failure : new IOException(e.getCause());
         } finally {
             boolean _ = exchange.cancel(true);
@@ -102,59 +92,50 @@ final class S3Transport {
     }
 
     private Reply exchange(Request request, AtomicLong progress) throws IOException {
-        HttpURLConnection connection = connect(request);
+        HttpUriRequestBase signed = sign(request);
+        Payload payload = request.payload();
         if (request.method().startsWith("P")) {
-            connection.setDoOutput(true);
-            connection.setFixedLengthStreamingMode(request.payload().length());
-            try (OutputStream out = connection.getOutputStream()) {
-                request.payload().writer().writeTo(new OutputStream() {
-                    @Override
-                    public void write(int value) throws IOException {
-                        out.write(value);
-                    }
-
-                    @Override
-                    public void write(byte[] bytes, int offset, int length) throws IOException {
-                        out.write(bytes, offset, length);
-                        progress.addAndGet(length);
-                    }
-                });
-            }
+            signed.setEntity(new EntityTemplate(
+                    payload.length(),
+                    ContentType.APPLICATION_OCTET_STREAM,
+                    out -> payload.writer().writeTo(new ProxyOutputStream(out) {
+                        @Override
+                        protected void afterWrite(int count) {
+                            progress.addAndGet(count);
+                        }
+                    })));
         }
-        int status = connection.getResponseCode();
-        Map<String, String> headers = new TreeMap<>(String.CASE_INSENSITIVE_ORDER);
-        connection.getHeaderFields().forEach((name, values) -> headers.put(String.valueOf(name), values.getFirst()));
-        long length = request.method().equals("HEAD") ? 0 : connection.getContentLengthLong();
-        try (InputStream in = status < 400 ? connection.getInputStream() : connection.getErrorStream()) {
-            return new Reply(status, headers, in == null ? new byte[0] : read(in, length, progress));
+        try {
+            ClassicHttpResponse response = WebClient.send(signed, trust);
+            Map<String, String> headers = new TreeMap<>(String.CASE_INSENSITIVE_ORDER);
+            response.headerIterator().forEachRemaining(header -> headers.put(header.getName(), header.getValue()));
+            HttpEntity body = response.getEntity();
+            return new Reply(response.getCode(), headers, body == null ? new byte[0] : read(body, progress));
+        } finally {
+            boolean _ = signed.cancel();
         }
     }
 
-    /// @param length the announced length, or -1
-    private static byte[] read(InputStream in, long length, AtomicLong progress) throws IOException {
-        ByteArrayOutputStream body = new ByteArrayOutputStream(Math.clamp(length, 0, REPLY_BYTES_MAX));
-        byte[] buffer = new byte[16 << 10];
-        for (int count = in.read(buffer); count >= 0; count = in.read(buffer)) {
-            body.write(buffer, 0, count);
-            if (body.size() > REPLY_BYTES_MAX) {
-                throw new IOException("the reply is longer than %d bytes".formatted(REPLY_BYTES_MAX));
+    private static byte[] read(HttpEntity body, AtomicLong progress) throws IOException {
+        byte[] bytes = new ProxyInputStream(body.getContent()) {
+            @Override
+            protected void afterRead(int count) {
+                progress.addAndGet(count);
             }
-            progress.addAndGet(count);
+        }.readNBytes(REPLY_BYTES_MAX + 1);
+        if (bytes.length > REPLY_BYTES_MAX) {
+            throw new IOException("the reply is longer than %d bytes".formatted(REPLY_BYTES_MAX));
         }
-        if (body.size() < length) {
-            throw new EOFException("the reply is incomplete");
-        }
-        return body.toByteArray();
+        return bytes;
     }
 
-    private HttpURLConnection connect(Request request) throws IOException {
+    private HttpUriRequestBase sign(Request request) throws IOException {
         String query = new TreeMap<>(request.query())
                 .entrySet().stream()
                         .map(entry -> encode(entry.getKey()) + "=" + encode(entry.getValue()))
                         .collect(Collectors.joining("&"));
-        URL url = URI.create(bucketUrl + "/" + encode(request.key()).replace("%2F", "/")
-                        + (query.isEmpty() ? "" : "?" + query))
-                .toURL();
+        URI url = URI.create(
+                bucketUrl + "/" + encode(request.key()).replace("%2F", "/") + (query.isEmpty() ? "" : "?" + query));
         // TLS protects the data on its way, which spares a second hash of each image.
         String hash = bucketUrl.startsWith("https:") && request.query().containsKey("partNumber")
                 ? "UNSIGNED-PAYLOAD"
@@ -172,7 +153,7 @@ final class S3Transport {
         }
         // The library's own requests hold their bodies in memory, and a part can have gigabytes.
         String signature = AwsSignatureVersion4.computeSignatureForAuthorizationHeader(
-                url,
+                url.toURL(),
                 request.method(),
                 "s3",
                 settings.region(),
@@ -182,17 +163,11 @@ final class S3Transport {
                 hash,
                 settings.accessKey(),
                 settings.secretKey());
-        HttpURLConnection connection = (HttpURLConnection) url.openConnection();
-        if (sockets != null && connection instanceof HttpsURLConnection secure) {
-            secure.setSSLSocketFactory(sockets);
-        }
-        connection.setRequestMethod(request.method());
-        connection.setInstanceFollowRedirects(false);
-        connection.setConnectTimeout(CONNECT_TIMEOUT_MILLIS);
-        headers.forEach(connection::setRequestProperty);
-        connection.setRequestProperty("Content-Type", "application/octet-stream");
-        connection.setRequestProperty("Authorization", signature);
-        return connection;
+        // The stall timer of send() is the only limit on silence.
+        HttpUriRequestBase signed = WebClient.newRequest(request.method(), url, CONNECT_TIMEOUT_SECONDS, 0);
+        headers.forEach(signed::setHeader);
+        signed.setHeader("Authorization", signature);
+        return signed;
     }
 
     private static String encode(String text) {
