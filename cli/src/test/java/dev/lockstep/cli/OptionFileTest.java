@@ -31,7 +31,7 @@ class OptionFileTest {
         disk = vda=/srv/one disk.raw
         disk = vdb=/srv/two.raw   # the data
         --format raw
-        Checkpoint_Every: 30
+        Checkpoint_Every=30
         \tfence="ssh pdu 'off #3'"
         durable
         insecure = no
@@ -96,6 +96,7 @@ class OptionFileTest {
             value = {
                 "chekpoint-every = 30 | unknown option '--chekpoint-every', did you mean '--checkpoint-every'?",
                 "[vm1] | '[vm1]' is not an option; write for example name = vm1",
+                "fence : false | 'fence : false' is not an option; write for example name = vm1",
                 "durable = perhaps | --durable must be yes or no, not 'perhaps'",
                 "fence = | --fence has no value",
                 "name = vm2 | --name has a different value in line 1; remove one of the two",
@@ -120,7 +121,7 @@ class OptionFileTest {
     void a_replacement_keeps_other_lines_the_permissions_and_a_link(String charset) throws IOException {
         Path file = Files.writeString(
                 directory.resolve("real"),
-                "\ufeff# listen = Müller\r\n--LISTEN: 'a:1'\r\n\r\nold_one 1\r\npool = \"/a b\" # SSD",
+                "\ufeff# listen = Müller\r\n--LISTEN = 'a:1'\r\n\r\nold_one 1\r\npool = \"/a b\" # SSD",
                 Charset.forName(charset));
         Files.setPosixFilePermissions(file, PosixFilePermissions.fromString("rw-r-----"));
         OptionFile.replace(

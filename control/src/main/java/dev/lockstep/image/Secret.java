@@ -48,9 +48,7 @@ final class Secret {
         }
         // A raw secret is binary: a byte order mark or a final newline is part of it, as in QEMU.
         byte[] written = data == null ? contents(String.valueOf(file), options) : data.getBytes(StandardCharsets.UTF_8);
-        byte[] bytes = format == Format.RAW
-                ? written
-                : base64(TextFile.decode("secret", written).lenientText(), options);
+        byte[] bytes = format == Format.RAW ? written : base64(written, options);
         return new Secret(key == null ? bytes : decrypted(bytes, others.apply(key), String.valueOf(iv), options));
     }
 
@@ -72,10 +70,10 @@ final class Secret {
         }
     }
 
-    private static byte[] base64(String text, OptionReader options) throws BlockException {
+    private static byte[] base64(byte[] text, OptionReader options) throws BlockException {
         try {
-            return TextFile.base64(text);
-        } catch (IllegalArgumentException e) {
+            return TextFile.base64(TextFile.decode("the secret", text).lenientText());
+        } catch (IOException | IllegalArgumentException e) {
             throw options.invalid("it is not valid Base64: " + e.getMessage());
         }
     }
@@ -84,7 +82,9 @@ final class Secret {
         try {
             Cipher cipher = Cipher.getInstance("AES/CBC/PKCS5Padding");
             cipher.init(
-                    Cipher.DECRYPT_MODE, new SecretKeySpec(key.bytes, "AES"), new IvParameterSpec(base64(iv, options)));
+                    Cipher.DECRYPT_MODE,
+                    new SecretKeySpec(key.bytes, "AES"),
+                    new IvParameterSpec(base64(iv.getBytes(StandardCharsets.UTF_8), options)));
             return cipher.doFinal(bytes);
         } catch (GeneralSecurityException e) {
             throw options.invalid("it cannot be decrypted: " + e.getMessage());

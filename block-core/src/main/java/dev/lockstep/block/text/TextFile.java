@@ -3,21 +3,20 @@ package dev.lockstep.block.text;
 import dev.lockstep.block.file.FileErrors;
 import java.io.IOException;
 import java.io.InputStream;
-import java.nio.charset.Charset;
-import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.Base64;
 import java.util.List;
+import java.util.regex.Pattern;
+import org.apache.commons.io.input.XmlStreamReader;
 
-/// The decoded contents of a text file, however an editor saved it.
+/// The decoded contents of a text file.
 ///
-/// Accepts UTF-8, UTF-16 and UTF-32, with or without a byte order mark, and LF, CRLF or CR line
-/// ends. Errors name the file and the line, and never quote the contents, which may be secret.
+/// Accepts UTF-8, or UTF-16 and UTF-32 with a byte order mark, and LF, CRLF or CR line ends.
+/// Errors name the file and the line, and never quote the contents, which may be secret.
 /// Immutable.
-@SuppressWarnings("InvalidBlockTag")
 public final class TextFile {
     /// The default size limit, in bytes.
     public static final int BYTES_MAX = 1 << 20;
@@ -25,14 +24,9 @@ public final class TextFile {
     /// Stands for bytes that could not be decoded.
     private static final char UNDECODABLE = '\ufffd';
 
-    private static final String BYTE_ORDER_MARK = "\ufeff";
-
-    /// Removed from both ends of a line, in addition to Unicode spaces: zero-width space, word
-    /// joiner and the end-of-file character of DOS.
-    private static final String INVISIBLE = "\u200b\u2060\u001a";
+    private static final Pattern OUTER_SPACE = Pattern.compile("(?U)\\A\\s+|(?<!\\s)\\s+\\z");
 
     private final String name;
-    private final Charset charset;
     private final String text;
 
     /// One line, without white space at either end.
@@ -58,15 +52,13 @@ public final class TextFile {
         }
     }
 
-    private TextFile(String name, byte[] bytes, Charset charset) {
+    /// Wraps text that is decoded already.
+    ///
+    /// @param name identifies the source in error messages
+    public TextFile(String name, String text) {
         this.name = name;
-        this.charset = charset;
         // Files joined with cat have byte order marks in the middle.
-        this.text = new String(bytes, charset)
-                .replace(BYTE_ORDER_MARK, "")
-                .replace("\r\r\n", "\n")
-                .replace("\r\n", "\n")
-                .replace('\r', '\n');
+        this.text = text.replace("\ufeff", "").replace("\r\n", "\n").replace('\r', '\n');
     }
 
     /// Reads a file or pipe of at most [#BYTES_MAX] bytes.
@@ -91,49 +83,15 @@ public final class TextFile {
         return bytes;
     }
 
-    /// Decodes bytes in one of the Unicode encodings.
+    /// Decodes bytes by their byte order mark, or else as UTF-8.
     ///
     /// @param name identifies the source in error messages
-    public static TextFile decode(String name, byte[] bytes) {
-        return new TextFile(name, bytes, detect(bytes));
-    }
-
-    /// Decodes bytes whose format declares an encoding. Valid Unicode takes precedence, because an
-    /// editor that converts a file leaves the declaration as it was.
-    public static TextFile decode(String name, byte[] bytes, Charset declared) {
-        TextFile unicode = decode(name, bytes);
-        boolean legacy = unicode.charset.equals(StandardCharsets.UTF_8) && unicode.text.indexOf(UNDECODABLE) >= 0;
-        return legacy ? new TextFile(name, bytes, declared) : unicode;
-    }
-
-    /// Without a byte order mark, the wide encodings are recognized by the zero bytes of the first
-    /// characters, which are ASCII in every format that is read here.
-    private static Charset detect(byte[] bytes) {
-        StringBuilder start = new StringBuilder();
-        for (byte each : Arrays.copyOf(bytes, Math.min(bytes.length, 4))) {
-            start.append(
-                    switch (each) {
-                        case 0 -> '0';
-                        case (byte) 0xfe -> 'E';
-                        case (byte) 0xff -> 'F';
-                        default -> 'x';
-                    });
+    public static TextFile decode(String name, byte[] bytes) throws IOException {
+        try (var reader = XmlStreamReader.builder().setByteArray(bytes).get()) {
+            return new TextFile(name, reader.readAllAsString());
+        } catch (IOException e) {
+            throw new IOException("cannot decode %s; save the file as UTF-8".formatted(name), e);
         }
-        String shape = start.toString();
-        return switch (shape) {
-            case "FE00", "x000" -> StandardCharsets.UTF_32LE;
-            case "00EF", "000x" -> StandardCharsets.UTF_32BE;
-            case "x0x0" -> StandardCharsets.UTF_16LE;
-            case "0x0x" -> StandardCharsets.UTF_16BE;
-            case String _ when shape.startsWith("FE") -> StandardCharsets.UTF_16LE;
-            case String _ when shape.startsWith("EF") -> StandardCharsets.UTF_16BE;
-            default -> StandardCharsets.UTF_8;
-        };
-    }
-
-    /// Returns the encoding that the file was decoded with.
-    public Charset charset() {
-        return charset;
     }
 
     /// Returns the whole text with LF line ends and U+FFFD in place of undecodable bytes.
@@ -173,35 +131,15 @@ public final class TextFile {
         return statements;
     }
 
-    /// Removes white space from both ends, including the invisible characters that come with text
-    /// pasted from a web page.
+    /// Removes white space from both ends. Unlike [String#strip], it includes the no-break space.
     public static String strip(String text) {
-        int start = 0;
-        int end = text.length();
-        while (start < end && isBlank(text.charAt(start))) {
-            start++;
-        }
-        while (start < end && isBlank(text.charAt(end - 1))) {
-            end--;
-        }
-        return text.substring(start, end);
-    }
-
-    /// Replaces typographic quotation marks by their ASCII forms.
-    public static String straightenQuotes(String text) {
-        return text.replaceAll("[\u201c\u201d\u201e\u00ab\u00bb]", "\"").replaceAll("[\u2018\u2019\u201a]", "'");
+        return OUTER_SPACE.matcher(text).replaceAll("");
     }
 
     /// Decodes Base64 that may be wrapped or indented.
     ///
     /// @throws IllegalArgumentException if it contains anything but Base64 and white space
     public static byte[] base64(String text) {
-        StringBuilder digits = new StringBuilder();
-        text.chars().filter(c -> !isBlank((char) c)).forEach(digits::appendCodePoint);
-        return Base64.getDecoder().decode(digits.toString());
-    }
-
-    private static boolean isBlank(char c) {
-        return Character.isWhitespace(c) || Character.isSpaceChar(c) || INVISIBLE.indexOf(c) >= 0;
+        return Base64.getDecoder().decode(text.replaceAll("(?U)\\s", ""));
     }
 }

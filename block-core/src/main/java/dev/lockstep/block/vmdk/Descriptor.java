@@ -20,7 +20,7 @@ import java.util.regex.Pattern;
 
 /// A parsed VMDK descriptor: the text that lists a disk's extents and its parent.
 ///
-/// Case, white space and encoding may vary. A line that cannot be parsed is an error, because
+/// Case and white space may vary. A line that cannot be parsed is an error, because
 /// skipping it could shorten or shift the disk.
 ///
 /// @param values by lower-case key, without quotes
@@ -45,6 +45,8 @@ record Descriptor(Map<String, String> values, List<Extent> extents) {
     private static final Pattern QUOTED = Pattern.compile("(?:\"([^\"]*)\"|'([^']*)')\\h*(?:#.*)?");
     private static final Pattern CID = Pattern.compile("(?:0[xX])?\\p{XDigit}{1,8}");
     private static final Pattern ENCODING = Pattern.compile("(?im)^\\h*encoding\\h*=\\h*\"?([A-Za-z][\\w-]*)");
+    private static final Pattern WIDE = Pattern.compile("\\x00{0,3}([^\\x00]{1,3}\\x00{1,3}){4}");
+    private static final String UTF_8_MARK = "\u00ef\u00bb\u00bf";
 
     /// One part of the disk.
     ///
@@ -83,19 +85,23 @@ record Descriptor(Map<String, String> values, List<Extent> extents) {
     }
 
     /// VMware writes the host's code page and declares it in the `encoding` key.
-    private static TextFile decode(String name, byte[] bytes) {
-        Matcher declared = ENCODING.matcher(new String(bytes, StandardCharsets.ISO_8859_1));
+    private static TextFile decode(String name, byte[] bytes) throws BlockException {
+        String raw = new String(bytes, StandardCharsets.ISO_8859_1);
+        Matcher declared = ENCODING.matcher(raw);
         String encoding = declared.find() ? declared.group(1) : "UTF-8";
+        if (WIDE.matcher(raw).lookingAt() || encoding.matches("(?i)UTF-?(16|32).*")) {
+            throw invalid(name, "its encoding is UTF-16 or UTF-32; save the file as UTF-8");
+        }
         // On Windows, Shift_JIS stands for Microsoft's superset of it.
         String actual = encoding.equalsIgnoreCase("Shift_JIS") ? "windows-31j" : encoding;
-        return TextFile.decode(name, bytes, Charset.forName(actual, StandardCharsets.UTF_8));
+        int start = raw.startsWith(UTF_8_MARK) ? UTF_8_MARK.length() : 0;
+        return new TextFile(
+                name, new String(bytes, start, bytes.length - start, Charset.forName(actual, StandardCharsets.UTF_8)));
     }
 
     private static void parseLine(Line line, boolean embedded, Map<String, String> values, List<Extent> extents)
             throws IOException {
-        // Inside a pair of ASCII quotes, typographic ones are part of a name.
-        boolean quoted = line.text().indexOf('"') != line.text().lastIndexOf('"');
-        String text = quoted ? line.text() : TextFile.straightenQuotes(line.text());
+        String text = line.text();
         Matcher extent = EXTENT.matcher(text);
         Matcher value = VALUE.matcher(text);
         if (extent.matches()) {

@@ -2,9 +2,7 @@ package dev.lockstep.block.vmdk;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.format.HostFile;
-import dev.lockstep.block.text.TextFile;
 import java.nio.ByteBuffer;
-import java.nio.charset.Charset;
 import java.nio.charset.StandardCharsets;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.function.LongUnaryOperator;
@@ -54,19 +52,14 @@ record DescriptorText(HostFile file, long start, long bytes) {
     }
 
     private void replace(String key, LongUnaryOperator update) throws BlockException {
-        byte[] contents = contents();
-        Charset detected = TextFile.decode("", contents).charset();
-        // In these encodings every character before the ID has the same width.
-        Charset charset = detected.equals(StandardCharsets.UTF_8) ? StandardCharsets.ISO_8859_1 : detected;
-        String text = new String(contents, charset);
+        // One character for each byte, so that an index is an offset.
+        String text = new String(contents(), StandardCharsets.ISO_8859_1);
         String line = "(?i)(?:^|[\\r\\n])[^\\w#\\r\\n]*%s[^\\w\\r\\n]+(?:0x)?([0-9a-f]{1,8})\\b".formatted(key);
         Matcher found = Pattern.compile(line).matcher(text);
         if (found.find()) {
             String digits = Long.toHexString(update.applyAsLong(Descriptor.number(found.group(1))));
             String id = "0".repeat(found.group(1).length() - digits.length()) + digits;
-            file.write(
-                    start + text.substring(0, found.start(1)).getBytes(charset).length,
-                    ByteBuffer.wrap(id.getBytes(charset)));
+            file.write(start + found.start(1), ByteBuffer.wrap(id.getBytes(StandardCharsets.ISO_8859_1)));
             file.sync();
         }
     }

@@ -134,10 +134,9 @@ class ForeignImagesTest {
     }
 
     @Test
-    void a_write_changes_the_cid_of_a_utf_16_descriptor() throws Exception {
+    void a_write_changes_the_cid_of_a_descriptor_with_a_byte_order_mark() throws Exception {
         Files.write(directory.resolve("flat"), new byte[MIB]);
-        Files.writeString(
-                directory.resolve("base"), "\ufeffversion=1\r\n CID = \"a\" # c\r\nRW 2048 FLAT \"flat\"", UTF_16LE);
+        Files.writeString(directory.resolve("base"), "\ufeffversion=1\r\n CID = \"a\" # c\r\nRW 2048 FLAT \"flat\"");
         create("vmdk", "child", MIB, Map.of("backing_file", "base"));
         assertEquals(0, read(image("child"), 0));
         write(image("base"), 2);

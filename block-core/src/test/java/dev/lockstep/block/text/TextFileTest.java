@@ -1,9 +1,9 @@
 package dev.lockstep.block.text;
 
 import static java.nio.charset.StandardCharsets.ISO_8859_1;
-import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.text.TextFile.Line;
 import java.io.IOException;
@@ -18,14 +18,11 @@ class TextFileTest {
     @ParameterizedTest
     @ValueSource(strings = {"UTF-8", "UTF-16LE", "UTF-16BE", "UTF-32LE", "UTF-32BE"})
     void every_encoding_and_line_end_gives_the_same_lines(String encoding) throws IOException {
-        for (String mark : List.of("", "\ufeff")) {
-            for (String end : List.of("\n", "\r\n", "\r", "\r\r\n", "\u00a0\u200b\n")) {
-                byte[] bytes =
-                        (mark + "# c\n\n\ta = ü\nb\n\u001a".replace("\n", end)).getBytes(Charset.forName(encoding));
-                assertEquals(
-                        List.of(new Line("f", 3, "a = ü"), new Line("f", 4, "b")),
-                        TextFile.decode("f", bytes).statements("#"));
-            }
+        for (String end : List.of("\n", "\r\n", "\r", " \u00a0\n")) {
+            byte[] bytes = "\ufeff# c\n\n\ta = ü\nb\n".replace("\n", end).getBytes(Charset.forName(encoding));
+            assertEquals(
+                    List.of(new Line("f", 3, "a = ü"), new Line("f", 4, "b")),
+                    TextFile.decode("f", bytes).statements("#"));
         }
     }
 
@@ -42,14 +39,13 @@ class TextFileTest {
                 assertThrows(IOException.class, () -> file.statements("#")).getMessage());
     }
 
-    @Test
-    void a_declared_encoding_applies_unless_the_file_was_converted() throws IOException {
-        Charset declared = Charset.forName("Shift_JIS");
-        for (Charset actual : List.of(declared, UTF_8)) {
-            assertEquals(
-                    "a=表",
-                    TextFile.decode("f", "a=表".getBytes(actual), declared).text());
-        }
+    @ParameterizedTest
+    @ValueSource(strings = {"UTF-16LE", "UTF-16BE", "UTF-32LE", "UTF-32BE"})
+    void a_wide_encoding_without_a_mark_is_rejected(String encoding) throws IOException {
+        TextFile file = TextFile.decode("f", "# c\na\n".getBytes(Charset.forName(encoding)));
+        String message =
+                assertThrows(IOException.class, () -> file.statements("#")).getMessage();
+        assertTrue(message.endsWith("save the file as UTF-8"), message);
     }
 
     @Test

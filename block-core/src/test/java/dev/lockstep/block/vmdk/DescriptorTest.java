@@ -35,26 +35,22 @@ class DescriptorTest {
         """;
 
     static Stream<byte[]> saved() {
-        return Stream.concat(
-                Stream.of(
-                                TEXT,
-                                TEXT.replace("\n", "\r\n"),
-                                TEXT.replace("\n", "\r"),
-                                TEXT.replace("\n", "  \n\n"),
-                                "\n\n" + TEXT.replace("\n", "\n\t "),
-                                "\ufeff" + TEXT,
-                                TEXT.replace("=", " = "),
-                                TEXT.replace("version", "Version").replace("CID", "cid"),
-                                TEXT.replace("RW ", "rw\t").replace("FLAT", "Flat"),
-                                TEXT.replace(" \"", " \u201c").replace("\" ", "\u201d "),
-                                TEXT.replace("version=1", "encoding=\"UTF-8\"\nversion = \"1\""),
-                                TEXT.replace("3c4d", "3c4d # changed").replace("\" 128", "\"128 # rest"),
-                                "# a long comment\n".repeat(20) + TEXT,
-                                TEXT.strip(),
-                                TEXT + "\0".repeat(600))
-                        .map(text -> bytes(text, StandardCharsets.UTF_8)),
-                Stream.of(StandardCharsets.UTF_16LE, StandardCharsets.UTF_16BE)
-                        .map(charset -> bytes("\ufeff" + TEXT, charset)));
+        return Stream.of(
+                        TEXT,
+                        TEXT.replace("\n", "\r\n"),
+                        TEXT.replace("\n", "\r"),
+                        TEXT.replace("\n", "  \n\n"),
+                        "\n\n" + TEXT.replace("\n", "\n\t "),
+                        "\ufeff" + TEXT,
+                        TEXT.replace("=", " = "),
+                        TEXT.replace("version", "Version").replace("CID", "cid"),
+                        TEXT.replace("RW ", "rw\t").replace("FLAT", "Flat"),
+                        TEXT.replace("version=1", "encoding=\"UTF-8\"\nversion = \"1\""),
+                        TEXT.replace("3c4d", "3c4d # changed").replace("\" 128", "\"128 # rest"),
+                        "# a long comment\n".repeat(20) + TEXT,
+                        TEXT.strip(),
+                        TEXT + "\0".repeat(600))
+                .map(text -> bytes(text, StandardCharsets.UTF_8));
     }
 
     private static byte[] bytes(String text, Charset charset) {
@@ -77,6 +73,17 @@ class DescriptorTest {
         assertEquals("twoGbMaxExtentSparse", read.value("createtype"));
     }
 
+    @ParameterizedTest
+    @ValueSource(strings = {"UTF-16LE", "UTF-16BE", "UTF-32LE"})
+    void a_wide_descriptor_is_rejected_by_name_and_is_not_a_raw_disk(String encoding) {
+        for (String mark : List.of("", "\ufeff")) {
+            byte[] text = bytes(mark + TEXT, Charset.forName(encoding));
+            assertEquals(ImageFormat.VMDK, ImageFormat.of(text));
+            BlockException refused = assertThrows(BlockException.class, () -> Descriptor.parse("disk", text, false));
+            assertTrue(refused.getMessage().endsWith("save the file as UTF-8"), refused.getMessage());
+        }
+    }
+
     @Test
     void an_extent_whose_size_overflows_is_rejected() {
         String oversized = TEXT.replace("4192256", "99999999999999999999");
@@ -93,6 +100,7 @@ class DescriptorTest {
                 "RW 2,048 FLAT \"b\" 0",
                 "RW 8 FLAT \"b\" 1,024",
                 "RW 8 FLAT b 0",
+                "RW 8 FLAT \u201cb\u201d 0",
                 "RW 8 FLAT",
                 "RW 8 SPARSE \"b\" 1",
                 "R W 8 FLAT \"b\"",

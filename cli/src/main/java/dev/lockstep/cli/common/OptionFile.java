@@ -37,8 +37,9 @@ public final class OptionFile {
     /// The option that names the file, in the commands that accept one.
     public static final String OPTION = "--config";
 
+    /// `KEY : VALUE` does not match. As a shell command, `: VALUE` would succeed without doing anything.
     private static final Pattern LINE =
-            Pattern.compile("(?:--)?(?<key>\\w[\\w-]*)(?:\\s*(?<sign>[=:])\\s*|\\s+|(?=;)|$)(?<value>.*)");
+            Pattern.compile("(?:--)?(?<key>\\w[\\w-]*)(?:\\s*(?<sign>=)\\s*|\\s++(?!:)|(?=;)|$)(?<value>.*)");
 
     private static final Pattern NEEDS_NO_QUOTES = Pattern.compile("[\\w./:=@+,\\[\\]-]+");
 
@@ -200,7 +201,7 @@ public final class OptionFile {
     }
 
     private static List<Line> statements(Path file) throws IOException {
-        return TextFile.read(file).statements("#", ";", "//");
+        return TextFile.read(file).statements("#", ";");
     }
 
     private static Matcher split(Line line) {

@@ -1,6 +1,5 @@
 package dev.lockstep.cli.common;
 
-import dev.lockstep.block.text.TextFile;
 import java.util.Map;
 import java.util.regex.MatchResult;
 import java.util.regex.Matcher;
@@ -11,35 +10,34 @@ import java.util.regex.Pattern;
 ///
 /// Every method throws [IllegalArgumentException] with the cause and the remedy.
 final class OptionValue {
-    private static final String COMMENT = "(?:#|;|//).*";
-    private static final Pattern QUOTED = Pattern.compile("(\"[^\"]*\"|'[^']*')\\s*(?:" + COMMENT + ")?");
+    private static final Pattern QUOTED = Pattern.compile("(\"[^\"]*\"|'[^']*')\\s*(?:[#;].*)?");
     private static final Pattern QUOTED_COMMAND = Pattern.compile("(\"[^\"]*\"|'[^']*')(?:\\s+#.*)?");
-    private static final Pattern TRAILER = Pattern.compile("(?:^|\\s)(?:[#;]|//(?:\\s|$))|;(?:\\s+#|$)");
+    private static final Pattern TRAILER = Pattern.compile("(?:^|\\s)[#;]|;(?:\\s+#|$)");
 
     /// A path can also start after `NAME=` or `unix:`.
     private static final Pattern EXPANSION =
             Pattern.compile("(?<=^|[=:])~([^/]*)(?=/|$)|\\$(?:([A-Za-z_]\\w*)|\\{([A-Za-z_]\\w*)})|(\\$[({]|`)");
 
     /// Unquoted text that was probably not meant as part of the value.
-    private static final Pattern SUSPECT = Pattern.compile("\"|(?:^|[=:])'|'$|;|^[=>]|[,\\\\]$|\\s--\\w");
+    private static final Pattern SUSPECT =
+            Pattern.compile("[\"“”„«»]|(?:^|[=:])['‘’‚]|['‘’‚]$|;|^[=>]|[,\\\\]$|\\s--\\w|(?:^|\\s)//(?:\\s|$)");
 
     private OptionValue() {}
 
     /// Parses an ordinary value. Variables are not expanded inside single quotes.
     static String parse(String text, Map<String, String> environment) {
-        // Both strings have the same length, so that an apostrophe inside a name stays as typed.
-        String straight = TextFile.straightenQuotes(text);
         Matcher quoted = QUOTED.matcher(text);
-        if (quoted.matches() || quoted.reset(straight).matches()) {
-            return expand(text.substring(1, quoted.end(1) - 1), straight.startsWith("\""), environment);
+        if (quoted.matches()) {
+            return expand(text.substring(1, quoted.end(1) - 1), text.startsWith("\""), environment);
         }
         Matcher trailer = TRAILER.matcher(text);
         String plain = (trailer.find() ? text.substring(0, trailer.start()) : text).strip();
-        Matcher suspect = SUSPECT.matcher(TextFile.straightenQuotes(plain));
+        Matcher suspect = SUSPECT.matcher(plain);
         if (suspect.find()) {
             throw new IllegalArgumentException(("unexpected %s in the value %s; write one option on each line,"
-                            + " and put the whole value in quotes if this is part of it")
-                    .formatted(plain.substring(suspect.start(), suspect.end()).strip(), plain));
+                            + " begin a comment with #,"
+                            + " and put the whole value in straight quotes if this is part of it")
+                    .formatted(suspect.group().strip(), plain));
         }
         return expand(plain, true, environment);
     }
@@ -47,11 +45,8 @@ final class OptionValue {
     /// Parses a shell command, in which `;`, `$`, `~` and inner quotes are left to the shell.
     static String parseCommand(String text) {
         Matcher quoted = QUOTED_COMMAND.matcher(text);
-        String command = quoted.matches()
-                        || quoted.reset(TextFile.straightenQuotes(text)).matches()
-                ? text.substring(1, quoted.end(1) - 1)
-                : withoutShellComment(text);
-        if (!TextFile.straightenQuotes(command).equals(command)) {
+        String command = quoted.matches() ? text.substring(1, quoted.end(1) - 1) : withoutShellComment(text);
+        if (command.matches(".*[“”„«»‘’‚].*")) {
             throw new IllegalArgumentException(
                     "the command contains typographic quotes, which the shell does not recognize; use \" or '");
         }

@@ -16,7 +16,7 @@ class OptionValueTest {
         ~/buffers ; on the SSD  | /home/a$1/buffers
         vda=~/one disk.raw # c  | vda=/home/a$1/one disk.raw
         unix:$HOME/${VM}.sock   | unix:/home/a$1/vm1.sock
-        “/srv/a b” // c         | /srv/a b
+        "/srv/a b" # c          | /srv/a b
         '/srv/$VM; #1'          | /srv/$VM; #1
         "/srv/$VM";             | /srv/vm1
         /dev/sdb;               | /dev/sdb
@@ -37,7 +37,9 @@ class OptionValueTest {
                 "${VM:-x}",
                 "~bob",
                 "\"open",
-                "“open",
+                "“a b”",
+                "‘a’",
+                "a // c",
                 "vda=\"a b\"",
                 "'a' b",
                 "a;b",
@@ -55,7 +57,7 @@ class OptionValueTest {
         ssh $PDU off ; sleep 1  # c | ssh $PDU off ; sleep 1
         ssh pdu 'off #3'            | ssh pdu 'off #3'
         "/opt/my fence" ; true      | "/opt/my fence" ; true
-        “~/fence b”                 | ~/fence b
+        "~/fence b"                 | ~/fence b
         """)
     void commands_are_left_to_the_shell(String text, String command) {
         assertEquals(command, OptionValue.parseCommand(text));

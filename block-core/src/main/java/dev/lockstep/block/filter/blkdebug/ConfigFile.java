@@ -33,7 +33,7 @@ final class ConfigFile {
         Map<String, List<Options>> sections = new LinkedHashMap<>();
         List<Options> section = List.of();
         for (Line line : lines(name)) {
-            String text = TextFile.straightenQuotes(line.text()).replace('\u00a0', ' ');
+            String text = line.text().replace('\u00a0', ' ');
             Matcher head = SECTION.matcher(text);
             Matcher pair = LINE.matcher(text);
             if (head.matches()) {

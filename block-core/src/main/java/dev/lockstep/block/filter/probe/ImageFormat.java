@@ -3,7 +3,6 @@ package dev.lockstep.block.filter.probe;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.overlay.MapHeader;
-import dev.lockstep.block.text.TextFile;
 import java.nio.ByteBuffer;
 import java.nio.charset.StandardCharsets;
 import java.util.List;
@@ -70,9 +69,13 @@ public enum ImageFormat {
 
     /// Matches a VMDK descriptor by its title or by one of its first keys, after any comments.
     private static final Pattern VMDK_TEXT = Pattern.compile(
-            "(?:\\h*(?:#.*|encoding\\h*=.*)?\\n)*?\\h*(?:#\\h*Disk\\h*DescriptorFile"
+            "(?d)(?:\\h*(?:#.*|encoding\\h*=.*)?\\n)*?\\h*(?:#\\h*Disk\\h*DescriptorFile"
                     + "|version\\h*=\\h*\"?[123]\"?\\h*(?:#.*)?\\n|(?:CID\\h*=\\h*\\p{XDigit}+\\s+)?(?:parentCID|createType)\\h*=)",
             Pattern.CASE_INSENSITIVE);
+
+    /// A byte order mark, and the zero bytes of a wide character.
+    private static final Pattern ENCODING_BYTES =
+            Pattern.compile("^[\\xef\\xbb\\xbf\\xfe\\xff]{2,3}|\\x00{1,3}(?!\\x00)");
 
     /// Detects the format of an image. As in QEMU, a DMG is recognized only if the file name ends
     /// in `.dmg`, so that a guest cannot change the result by writing to the end of a raw disk.
@@ -96,11 +99,14 @@ public enum ImageFormat {
                 .filter(mark -> mark.isIn(text))
                 .map(Mark::format)
                 .findFirst()
-                .orElse(isVmdkText(head) ? VMDK : RAW);
+                .orElse(isVmdkText(text) ? VMDK : RAW);
     }
 
-    private static boolean isVmdkText(byte[] head) {
-        return VMDK_TEXT.matcher(TextFile.decode("", head).lenientText()).lookingAt();
+    /// Also matches UTF-16, so that such a descriptor is rejected by name instead of being read as a raw disk.
+    private static boolean isVmdkText(String head) {
+        return VMDK_TEXT
+                .matcher(ENCODING_BYTES.matcher(head.replace('\r', '\n')).replaceAll(""))
+                .lookingAt();
     }
 
     /// QEMU's name for the format.
