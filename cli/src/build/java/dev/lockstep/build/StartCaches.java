@@ -35,7 +35,7 @@ import javax.net.ssl.SSLContext;
 ///
 /// Each family of commands has its own training run and its own cache, because all classes of a
 /// cache are loaded at every start. The families are the NBD server, the tools with and without
-/// NBD, image tools with URLs, replication servers, the daemon, monitor clients, and backups.
+/// NBD, image tools with URLs, replication servers, the daemon, monitor clients, and backups with and without S3.
 ///
 /// Maven, `train-caches` and `./package` run this source file: `java StartCaches.java CLI`, with the
 /// directory of the module `cli`. The caches are `CLI/target/start/*.aot`.
@@ -251,7 +251,7 @@ final class StartCaches {
             keep("images", images);
         }
         stop(server);
-        trainWeb();
+        trainWeb(daemon);
         if (listens("pair", node, "a.export") && listens("peer", peer, "b.export") && listens("daemon", daemon, "qmp")) {
             Process backups = start("backup", BACKUP);
             check("roles", launch("roles", List.of(), ROLE_CHANGES));
@@ -275,7 +275,8 @@ final class StartCaches {
     }
 
     /// Converts a file from an HTTPS server, so small that it needs no ranges, and the compressed image of [#IMAGES].
-    private void trainWeb() throws IOException, InterruptedException {
+    /// The server also stands in for S3, as far as reading a manifest goes.
+    private void trainWeb(Process daemon) throws IOException, InterruptedException {
         String keytool =
                 Path.of(System.getProperty("java.home"), "bin", "keytool").toString();
         for (String action :
@@ -302,13 +303,33 @@ final class StartCaches {
                     "img convert json:{'file':{'driver':'https','cainfo':'ca','url':'https://%s:%d/small'}} web"
                             .formatted(LOOPBACK, server.getAddress().getPort())
                             .replace('\'', '"');
-            keep("web", start("web", List.of(convert, "img convert --force -O qcow2 made web", "img info web")));
+            Process web = start(
+                    "web", List.of(convert, "img convert --force -O qcow2 made web", "img info web", "copy small web.raw"));
+            if (listens("daemon", daemon, "qmp")) {
+                trainS3(server.getAddress().getPort());
+            }
+            keep("web", web);
         } catch (GeneralSecurityException | IllegalArgumentException e) {
             System.out.println("web: no certificate was made: " + e);
             incomplete = true;
         } finally {
             server.stop(0);
         }
+    }
+
+    /// Fills the directory `bucket` with backups, and lists them through the HTTPS server.
+    private void trainS3(int port) throws IOException, InterruptedException {
+        Files.writeString(directory.resolve("aws"), """
+            [default]
+            aws_access_key_id = training
+            aws_secret_access_key = training
+            ca_bundle = ca
+            endpoint_url = https://%s:%d
+            """.formatted(LOOPBACK, port));
+        List<String> commands = new ArrayList<>();
+        BACKUP.forEach(command -> commands.add(command.replace("repository", "bucket")));
+        commands.add("backup list --repo s3://bucket");
+        keep("s3", start("s3", commands));
     }
 
     /// Sends SIGTERM. [Process#destroy] would also close the standard input, which halts a training run.
@@ -391,6 +412,9 @@ final class StartCaches {
                 .put("LOCKSTEP_STATE_DIR", directory.resolve("switch-state").toString());
         builder.environment()
                 .put("LOCKSTEP_GUEST_SOCKET", directory.resolve("no-libvirt").toString());
+        // No request may reach the user's own S3 server.
+        builder.environment().keySet().removeIf(variable -> variable.startsWith("AWS_"));
+        builder.environment().putAll(Map.of("AWS_CONFIG_FILE", "aws", "AWS_SHARED_CREDENTIALS_FILE", "aws"));
         return builder.directory(directory.toFile())
                 .redirectErrorStream(true)
                 .redirectOutput(log)
