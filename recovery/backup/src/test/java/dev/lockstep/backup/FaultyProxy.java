@@ -31,6 +31,8 @@ final class FaultyProxy implements AutoCloseable {
         String reply(String head, Forward forward) throws IOException;
     }
 
+    private static final String EXPECT = "Expect: 100-continue\r\n";
+
     volatile Rule rule = (_, forward) -> forward.send();
 
     private final ServerSocket listener = new ServerSocket(0, 50, InetAddress.getLoopbackAddress());
@@ -91,6 +93,11 @@ final class FaultyProxy implements AutoCloseable {
             StringBuilder head = new StringBuilder();
             for (int next; head.indexOf("\r\n\r\n") < 0 && (next = in.read()) >= 0; ) {
                 head.append((char) next);
+            }
+            int expect = head.indexOf(EXPECT);
+            if (expect >= 0) {
+                head.delete(expect, expect + EXPECT.length());
+                client.getOutputStream().write("HTTP/1.1 100 Continue\r\n\r\n".getBytes(StandardCharsets.ISO_8859_1));
             }
             Matcher length = Pattern.compile("Content-Length: ([0-9]+)").matcher(head);
             byte[] body = in.readNBytes(length.find() ? Integer.parseInt(length.group(1)) : 0);

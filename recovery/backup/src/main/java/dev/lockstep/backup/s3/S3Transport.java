@@ -44,6 +44,10 @@ final class S3Transport {
     private final String bucketUrl;
     private final TrustedAuthorities trust;
 
+    /// Whether the upload of a part has failed without a reply. A server may reject a part without reading it, so
+    /// later parts first wait for its consent, which costs a round trip.
+    private volatile boolean hasLostPart;
+
     /// @param key the object, or an empty string for the bucket
     record Request(String method, String key, Map<String, String> query, Map<String, String> headers, Payload payload) {
         boolean isConditionalWrite() {
@@ -105,12 +109,21 @@ final class S3Transport {
                         }
                     })));
         }
+        boolean isPart = request.query().containsKey("partNumber");
+        if (isPart && hasLostPart) {
+            signed.setHeader("Expect", "100-continue");
+        }
         try {
             ClassicHttpResponse response = WebClient.send(signed, trust);
             Map<String, String> headers = new TreeMap<>(String.CASE_INSENSITIVE_ORDER);
             response.headerIterator().forEachRemaining(header -> headers.put(header.getName(), header.getValue()));
             HttpEntity body = response.getEntity();
             return new Reply(response.getCode(), headers, body == null ? new byte[0] : read(body, progress));
+        } catch (IOException e) {
+            if (isPart) {
+                hasLostPart = true;
+            }
+            throw e;
         } finally {
             boolean _ = signed.cancel();
         }
