@@ -4,7 +4,6 @@ import java.io.IOException;
 
 /// The replicas of a volume could not grow to the size in the catalog.
 public final class SizeRejectedException extends IOException {
-
     private static final long serialVersionUID = 1;
 
     private final long sizeBytes;

@@ -34,8 +34,6 @@ public record ScheduleRequest(
 
         @Argument("The time of day of a run, as `HH:MM`. The interval must be whole days, or divide a day.") @Nullable
         String at) {
-    /// Describes a schedule without a time of day.
-
     public Target target() {
         return Target.of(volume, guest);
     }

@@ -372,7 +372,7 @@ public final class StatusBuilder {
         return hasLostBlocks && replicas == VolumeStatus.Health.HEALTHY ? VolumeStatus.Health.DEGRADED : replicas;
     }
 
-    /// Returns the rates of a volume's clients; null if a host with clients does not report them.
+    /// Returns the rates of a volume's clients on all hosts that respond.
     private IoRates io(VolumeRecord volume) {
         return reports.values().stream()
                 .map(it -> it.io().getOrDefault(volume.id(), IoRates.IDLE))

@@ -7,13 +7,17 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.CatalogStore;
+import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostVersion;
+import dev.lockstep.cluster.guest.GuestCatalog;
+import dev.lockstep.cluster.guest.LocalState;
 import dev.lockstep.cluster.simulation.SimulatedHost;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.List;
 import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.stream.IntStream;
 import org.junit.jupiter.api.Test;
 import tools.jackson.databind.JsonNode;
 
@@ -62,5 +66,47 @@ class CatalogMigrationTest {
             site.start(VM);
             CountingGuest _ = site.awaitBoot(VM, 2);
         });
+    }
+
+    @Test
+    void a_catalog_that_exceeds_one_transaction_is_completed_in_several() throws IOException {
+        GuestSite.run(site -> {
+            GuestCopiesTest.schedule(site, 86_400);
+            site.stop(VM);
+            for (SimulatedHost host : site.site.hosts()) {
+                host.stop();
+            }
+            List<String> guests =
+                    IntStream.range(0, 100).mapToObj(it -> "old" + it).toList();
+            try (CatalogStore store = new CatalogStore(site.site.etcd().client("operator"), "operator")) {
+                Catalog recent = store.refresh().catalog();
+                String record = recent.get(GuestCatalog.GUESTS + VM).orElseThrow();
+                JsonNode unbound = Json.parse(recent.get(SCHEDULE).orElseThrow());
+                unbound.withObject("/settings").remove("uuid");
+                for (String guest : guests) {
+                    var _ = store.update(_ -> new CatalogEdit()
+                            .put(GuestCatalog.GUESTS + guest, record.replace(VM, guest))
+                            .put(SCHEDULE.replace(VM, guest), Json.text(unbound).replace(VM, guest)));
+                }
+
+                site.bravo.start();
+                assertTrue(store.await(
+                        view -> guests.stream().allMatch(it -> isComplete(view, it)), Duration.ofSeconds(10)));
+
+                for (String guest : guests) {
+                    var _ = store.update(_ -> new CatalogEdit()
+                            .delete(GuestCatalog.GUESTS + guest)
+                            .delete(STATE.replace(VM, guest))
+                            .delete(SCHEDULE.replace(VM, guest)));
+                }
+            }
+            site.alpha.start();
+            site.charlie.start();
+        });
+    }
+
+    private static boolean isComplete(ClusterView view, String guest) {
+        return LocalState.find(view, guest).isPresent()
+                && view.catalog().get(SCHEDULE.replace(VM, guest)).orElseThrow().contains("uuid");
     }
 }
