@@ -23,6 +23,7 @@ import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.atomic.AtomicReference;
 import javax.net.ssl.SSLEngine;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.core.JacksonException;
 import tools.jackson.databind.JsonNode;
 import tools.jackson.databind.node.ObjectNode;
 
@@ -294,6 +295,8 @@ public final class QmpClient implements AutoCloseable {
             }
         } catch (IOException e) {
             lose(e.getMessage(), e);
+        } catch (JacksonException e) {
+            lose("the peer sent an invalid event: " + e.getOriginalMessage());
         }
     }
 

@@ -101,6 +101,25 @@ class QmpClientTest {
     }
 
     @Test
+    void an_event_with_a_value_of_the_wrong_type_ends_the_connection() throws Exception {
+        QmpClient.Listener counting = new QmpClient.Listener() {
+            @Override
+            public void event(Event event) {
+                gone.addAndGet(event.data().path("n").asInt());
+            }
+
+            @Override
+            public void lost(IOException cause) {
+                losses.add(cause);
+            }
+        };
+        try (QmpClient _ = QmpClient.connect(address, TIMEOUT, counting)) {
+            server.event("COUNT", Json.object().put("n", "many"));
+            await().until(() -> losses.toString().contains("invalid event"));
+        }
+    }
+
+    @Test
     void an_error_reply_has_its_class_and_the_connection_stays_usable() throws Exception {
         try (QmpClient client = QmpClient.connect(address, TIMEOUT, listener)) {
             QmpException unknown =

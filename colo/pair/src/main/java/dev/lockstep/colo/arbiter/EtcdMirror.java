@@ -13,6 +13,7 @@ import java.util.concurrent.ArrayBlockingQueue;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
+import tools.jackson.core.JacksonException;
 import tools.jackson.databind.JsonNode;
 
 /// Follows the keys with a prefix in etcd: it lists them, watches them, and lists them again after any failure.
@@ -70,7 +71,7 @@ public final class EtcdMirror implements EtcdClient.Mirror {
                     do {
                         moved = follow(etcd.preferred());
                     } while (moved);
-                } catch (IOException e) {
+                } catch (IOException | JacksonException e) {
                     listener.unavailable(String.valueOf(e.getMessage()));
                 }
                 Thread.sleep(RETRY_DELAY);

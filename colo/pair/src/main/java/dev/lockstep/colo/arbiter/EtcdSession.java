@@ -28,6 +28,7 @@ import java.util.concurrent.TimeoutException;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.core.JacksonException;
 import tools.jackson.databind.JsonNode;
 import tools.jackson.databind.node.ObjectNode;
 
@@ -143,7 +144,7 @@ final class EtcdSession implements AutoCloseable {
         try {
             long _ = Etcd.revision(json(call(member, "kv/range", range, PROBE_TIMEOUT, SlowCheck.NONE)));
             return true;
-        } catch (IOException | InterruptedException | IllegalArgumentException _) {
+        } catch (IOException | InterruptedException | IllegalArgumentException | JacksonException _) {
             return false;
         }
     }

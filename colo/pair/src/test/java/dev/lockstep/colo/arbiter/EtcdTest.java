@@ -61,6 +61,27 @@ class EtcdTest {
     }
 
     @Test
+    void a_mirror_outlasts_a_listing_with_a_value_of_the_wrong_type() throws IOException {
+        AtomicInteger requests = new AtomicInteger();
+        HttpServer server = serve(exchange -> {
+            String more = requests.getAndIncrement() == 0 ? "{}" : "false";
+            byte[] body = "{\"header\": {\"revision\": 1}, \"more\": %s}"
+                    .formatted(more)
+                    .getBytes(UTF_8);
+            exchange.sendResponseHeaders(200, body.length);
+            exchange.getResponseBody().write(body);
+            exchange.close();
+        });
+        AtomicBoolean listed = new AtomicBoolean();
+        try (Etcd etcd = open(List.of(server));
+                var _ = etcd.follow("keys/", _ -> listed.set(true))) {
+            await().untilTrue(listed);
+        } finally {
+            server.stop(0);
+        }
+    }
+
+    @Test
     void a_name_that_no_certificate_can_have_is_rejected_at_the_start(@TempDir Path certificates) {
         assertFails(
                 "Give its IP address",
