@@ -127,7 +127,6 @@ record Frame(int number, ByteBuffer command, ByteBuffer data) {
                         .putInt(bit(m.quiesced()))
                         .putLong(m.unreadableBytes())
                         .putLong(m.hubMillis());
-            case Message.Ack m when m.pointMillis() == Message.Ack.NOT_REPORTED -> to.putLong(m.sequence());
             case Message.Ack m ->
                 to.putLong(m.sequence())
                         .putLong(m.pointMillis())
@@ -193,7 +192,7 @@ record Frame(int number, ByteBuffer command, ByteBuffer data) {
             case Protocol.ACK ->
                 new Message.Ack(
                         from.getLong(),
-                        from.hasRemaining() ? from.getLong() : Message.Ack.NOT_REPORTED,
+                        optionalLong(from),
                         optionalLong(from),
                         optionalLong(from),
                         optionalLong(from) != 0);

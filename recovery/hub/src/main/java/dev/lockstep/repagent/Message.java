@@ -151,9 +151,6 @@ public sealed interface Message {
     /// @param maxLagMillis the greatest age of a protected machine's newest point; 0 if it is not reported
     /// @param paused whether the hub has paused replication for lack of space
     record Ack(long sequence, long pointMillis, long hubMillis, long maxLagMillis, boolean paused) implements Message {
-        /// The `pointMillis` of a hub that does not report its recovery points.
-        public static final long NOT_REPORTED = -1;
-
         /// Creates an acknowledgement without the hub's clock and limit.
         public Ack(long sequence, long pointMillis) {
             this(sequence, pointMillis, 0, 0, false);

@@ -40,7 +40,6 @@ class MessageChannelTest {
             new Message.RemoteIoRes(9, 0, 3, 20, SECTOR),
             new Message.Point(20, 1_700_000_000_000L, true, false, 65536, 1, 512, "upgrade", 0),
             new Message.Point(20, 1_700_000_000_000L, true, false, 0, 1, 0, "", -77),
-            new Message.Ack(20, Message.Ack.NOT_REPORTED),
             new Message.Ack(20, 1, 2, 3, true),
             new Message.Ack(20, 1_700_000_000_000L),
             new Message.StaleReq(),

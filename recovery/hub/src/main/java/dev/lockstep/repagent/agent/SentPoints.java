@@ -45,7 +45,7 @@ final class SentPoints {
         hubOffset = null;
     }
 
-    /// Records an acknowledgement. A hub that does not report its points is assumed to keep all up to `sequence`.
+    /// Records an acknowledgement.
     void confirm(long sequence, Ack ack) {
         maxLagMillis = ack.maxLagMillis() > 0 ? ack.maxLagMillis() : Protocol.DEFAULT_MAX_LAG.toMillis();
         if (ack.hubMillis() != 0) {
@@ -54,7 +54,7 @@ final class SentPoints {
         }
         Sent newest = unconfirmed.stream()
                 .takeWhile(sent -> sent.point.sequence() <= sequence)
-                .filter(sent -> ack.pointMillis() == Ack.NOT_REPORTED || ack.pointMillis() == sent.point.timeMillis())
+                .filter(sent -> ack.pointMillis() == sent.point.timeMillis())
                 .reduce((_, later) -> later)
                 .orElse(null);
         if (newest != null) {

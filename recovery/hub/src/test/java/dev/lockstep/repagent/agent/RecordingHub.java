@@ -52,6 +52,7 @@ final class RecordingHub implements Closeable {
     private long received;
     private long confirmed;
     private int requests;
+    private long lastExactMillis;
     private @Nullable ProtectedWrite held;
     volatile int[][] lastExact = {};
     private volatile @Nullable Throwable failure;
@@ -134,7 +135,7 @@ final class RecordingHub implements Closeable {
             receive(channel, channel.read());
             if (random.nextInt(10) == 0) {
                 store();
-                send(channel, new Ack(confirmed, Message.Ack.NOT_REPORTED));
+                send(channel, new Ack(confirmed, lastExactMillis));
             }
             if (random.nextInt(60) == 0) {
                 history.awaitSteps(random.nextInt(60));
@@ -285,6 +286,7 @@ final class RecordingHub implements Closeable {
             history.check(replica);
             int _ = exactPoints.incrementAndGet();
             lastExact = copy(replica);
+            lastExactMillis = point.timeMillis();
         }
         if (!point.name().isEmpty() && asked.isEmpty()) {
             send(channel, point.staleBytes() > 0 ? new StaleReq() : new Mark(false, "asked", false));
