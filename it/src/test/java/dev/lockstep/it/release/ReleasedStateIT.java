@@ -265,8 +265,10 @@ class ReleasedStateIT extends ReleasedServers {
         assertArrayEquals(diskWith(0, 1), readAll(point("@point1")));
         assertArrayEquals(diskWith(0, 2, MIB, 4), readAll(point("@point2")));
 
-        assertEquals(1, machine().required("keptPoints").asInt());
-        assertTrue(advice().contains("fail over with --at"), this::advice);
+        assertTrue(advice().contains("hub accept"), this::advice);
+        String id = advice().replaceFirst(".*hub accept vm1 (\\w+).*", "$1");
+        Tool.succeed("hub", "accept", "vm1", id, "--monitor", socket("hub.mon"));
+        assertFalse(advice().contains("hub accept"), this::advice);
     }
 
     @Test

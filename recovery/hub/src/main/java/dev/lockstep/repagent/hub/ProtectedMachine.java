@@ -72,6 +72,7 @@ final class ProtectedMachine implements Closeable {
         // A removal is mostly planned, so its last point is kept without the alert of the KeptPoints.
         space.setExceptions(
                 point -> disks.kept().isKept(point) || disks.points().precedesRemoval(point),
+                disks.kept()::isHeld,
                 () -> agents.waitingCount() > 0);
         this.events = new MachineEvents(name, hadFailed ? ProtectionState.FAILED : state(), sink);
     }

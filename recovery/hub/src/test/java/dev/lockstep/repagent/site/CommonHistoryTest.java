@@ -333,6 +333,24 @@ class CommonHistoryTest {
     }
 
     @Test
+    void a_stored_hold_outlasts_a_full_drive_until_it_is_released() throws IOException {
+        storeHold();
+        site.startHub();
+        source.write("V1", 0, data(BYTES));
+        assertReplicates(source);
+        site.drive.setFreeBytes(0);
+        source.write("V2", 0, data(BYTES / 8));
+        site.await(
+                () -> site.state("vm1").equals("paused") || !site.names("vm1").contains("m1"));
+        site.pass(MARKS_CLEARED);
+        assertEquals(List.of("m1", "m2"), site.names("vm1"));
+
+        accept(advice().replaceAll(".*hub accept vm1 (\\w+).*", "$1"));
+        site.awaitState("vm1", "protected");
+        assertReplicates(source);
+    }
+
+    @Test
     void a_stored_hold_keeps_its_point_and_guards_the_failback() throws IOException {
         byte[] good = source.contents("V1");
         storeHold();
@@ -340,10 +358,8 @@ class CommonHistoryTest {
         site.startHub();
         source.write("V1", 0, data(BYTES));
         assertReplicates(source);
-        site.stopHub();
-        assertFalse(Files.exists(site.directory().resolve("vm1/hold.json")));
-        site.startHub();
         site.pass(MARKS_CLEARED);
+        assertTrue(advice().contains("hub accept"));
 
         site.execute("hub-recover", "vm1", "at", "m1");
         site.execute("hub-return", "vm1");

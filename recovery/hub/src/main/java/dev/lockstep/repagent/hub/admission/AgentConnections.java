@@ -111,14 +111,21 @@ public final class AgentConnections {
 
     /// Returns the choices for disks that need the operator's consent, or an empty string.
     public String advice() {
-        return waiting.advice();
+        String choices = waiting.advice();
+        return choices.isEmpty() && disks.record().recovered() == null
+                ? disks.kept().holdAdvice(name)
+                : choices;
     }
 
     /// Records the operator's consent for an ID from [#advice].
     ///
     /// @param force whether to give up what the agent's admission overwrites
     public void accept(String id, boolean force) throws IOException {
-        waiting.accept(id, force);
+        if (id.equals(disks.kept().holdId(name))) {
+            disks.kept().releaseHold();
+        } else {
+            waiting.accept(id, force);
+        }
     }
 
     public SourceHistory source() {
@@ -271,8 +278,8 @@ public final class AgentConnections {
                 }
             }
             if (recovery != null) {
-                if (disks.record().needsConsent()) {
-                    disks.store(disks.record().withConsent());
+                if (disks.kept().hasHoldSince(recovery.segment())) {
+                    disks.kept().releaseHold();
                 }
                 // From WELCOME on, the agent reports these volumes like any other target of a failback.
                 disks.storeUnsaved(Stream.concat(disks.record().unsaved().stream(), assessment.unsaved().stream())
@@ -349,7 +356,7 @@ public final class AgentConnections {
                 source.of(SourceHistory.FAILBACK).token(),
                 !disks.record().volumes().isEmpty(),
                 recovery != null,
-                disks.record().needsConsent());
+                recovery != null && disks.kept().hasHoldSince(recovery.segment()));
         // No acknowledgement is reported, so a restored hub and a second source cannot be ruled out.
         boolean mayDiffer =
                 source.latest().token() != 0 || (lastToken == 0 && hello.sequence() > admission.confirmed());

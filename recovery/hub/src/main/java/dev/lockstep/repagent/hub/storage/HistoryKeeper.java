@@ -139,6 +139,7 @@ public final class HistoryKeeper {
         private volatile @Nullable Long excessNanos;
 
         private volatile Predicate<Segment> isKept = _ -> false;
+        private volatile Predicate<Segment> isHeld = _ -> false;
         private volatile BooleanSupplier isFrozen = () -> false;
 
         public Account(String name, Supplier<Journal> journal, Listener progress) {
@@ -150,9 +151,11 @@ public final class HistoryKeeper {
         /// Sets the exceptions to the policy.
         ///
         /// @param kept tests for the [KeptPoints], and for the last point of each removed volume
+        /// @param held tests for those of them that stay on a full drive
         /// @param frozen whether no point may be deleted, because an agent waits for the operator's consent
-        public void setExceptions(Predicate<Segment> kept, BooleanSupplier frozen) {
+        public void setExceptions(Predicate<Segment> kept, Predicate<Segment> held, BooleanSupplier frozen) {
             isKept = kept;
+            isHeld = held;
             isFrozen = frozen;
         }
 
@@ -312,24 +315,24 @@ public final class HistoryKeeper {
             return freed;
         }
 
-        /// Returns the use of the drive. A full drive costs kept points too.
+        /// Returns the use of the drive. A full drive costs kept points too, unless they are held.
         private Usage usage() {
-            return usage(_ -> false);
+            return usage(_ -> false, isHeld);
         }
 
         /// Returns the use of `--space`.
         private Usage limitedUsage() {
-            return usage(isKept);
+            return usage(isKept, isKept);
         }
 
-        private Usage usage(Predicate<Segment> isExempt) {
+        private Usage usage(Predicate<Segment> isExempt, Predicate<Segment> stays) {
             Journal history = journal.get();
             List<Segment> all = history.segments();
             long exempt = RetentionPolicy.exempt(all, isExempt).stream()
                     .mapToLong(Segment::bytes)
                     .sum();
             long deletable =
-                    isFrozen.getAsBoolean() ? 0 : RetentionPolicy.deletableBytes(all, isExempt.or(history::isPinned));
+                    isFrozen.getAsBoolean() ? 0 : RetentionPolicy.deletableBytes(all, stays.or(history::isPinned));
             long recent = (history.needsBeforeImages() ? recentBytes : firstSyncBytes).get();
             return new Usage(name, history.bytes() - exempt, deletable, recent, isRecent(writeNanos));
         }

@@ -2,34 +2,58 @@ package dev.lockstep.repagent.hub.storage;
 
 import dev.lockstep.block.journal.Segment;
 import dev.lockstep.block.journal.StartPoint;
+import dev.lockstep.qmp.Json;
 import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.NoSuchFileException;
+import java.util.HashSet;
 import java.util.List;
+import java.util.Objects;
+import java.util.Set;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /// The points that stay until they expire, whatever `--space` is. The [MachineRecord] lists the last one before each
-/// comparison of a whole disk, which may have other data now. The data that a failback has overwritten is kept because
-/// of
+/// comparison of a whole disk, which may have other data now. So does `hold.json`, in which 0.2.0-beta7 has stored the
+/// points before disks that it had admitted without proof. The data that a failback has overwritten is kept because of
 /// its point's name. Thread-safe.
 public final class KeptPoints {
     private static final Logger LOG = LoggerFactory.getLogger(KeptPoints.class);
+    private static final String HOLD = "hold.json";
 
     private final MachineDisks disks;
 
+    /// The first numbers of the segments in `hold.json`. The set is replaced, never modified.
+    private volatile Set<Long> held = new HashSet<>();
+
     KeptPoints(MachineDisks disks) {
         this.disks = disks;
+        try {
+            Json.parse(Files.readString(disks.directory().path().resolve(HOLD)))
+                    .forEach(number -> held.add(number.asLong(0)));
+        } catch (NoSuchFileException _) {
+            // No point is held.
+        } catch (IOException e) {
+            LOG.warn("cannot read {} in {}: {}", HOLD, disks.directory().path(), e.getMessage());
+        }
     }
 
     public boolean isKept(Segment segment) {
-        return isUnreplicated(segment)
+        return isHeld(segment)
+                || isUnreplicated(segment)
                 || disks.record().kept().contains(segment.span().first());
     }
 
     private static boolean isUnreplicated(Segment segment) {
         StartPoint point = segment.start();
         return point != null && point.name().startsWith(PointCatalog.UNREPLICATED);
+    }
+
+    /// Whether a segment's point stays even on a full drive, until the operator releases the hold.
+    public boolean isHeld(Segment segment) {
+        return held.contains(segment.span().first());
     }
 
     /// Returns the number of kept points. It includes the newest point while a comparison runs, because a full drive
@@ -66,6 +90,21 @@ public final class KeptPoints {
         }
     }
 
+    /// Whether `hold.json` lists the point of a segment, or a later one.
+    public boolean hasHoldSince(long segment) {
+        return held.stream().anyMatch(number -> number >= segment);
+    }
+
+    public void releaseHold() throws IOException {
+        disks.directory().delete(HOLD);
+        held = Set.of();
+    }
+
+    /// Returns the ID by which the operator releases the hold.
+    public String holdId(String machine) {
+        return "%08x".formatted(Objects.hash(machine, held));
+    }
+
     /// Returns how to reach the kept points that a later point has superseded, or an empty string if there are none.
     public String advice() {
         Stream<String> overwritten = points().stream()
@@ -90,5 +129,18 @@ public final class KeptPoints {
                 ? ""
                 : "check the source's disks, which may have been replaced or changed without their agent. "
                         + "If their data is wrong, fail over with --at " + String.join(" or ", times);
+    }
+
+    /// Returns the operator's choices, or an empty string if no point is held.
+    public String holdAdvice(String machine) {
+        return points().stream()
+                .filter(this::isHeld)
+                .findFirst()
+                .map(Segment::start)
+                .map(point ->
+                        ("check the source's disks, which an earlier release has admitted without proof. If they are right, run: "
+                                        + "lockstep hub accept %s %s. Otherwise fail over with --at %s")
+                                .formatted(machine, holdId(machine), RecoveryPointSelector.exactTime(point.time())))
+                .orElse("");
     }
 }

@@ -71,8 +71,7 @@ public final class MachineDisks implements Closeable {
         if (epochs.isEmpty()) {
             epochs.add(new Epoch(0, record.volumes().stream().map(Volume::bytes).toList(), 0));
         }
-        MachineDisks disks =
-                new MachineDisks(directory, isKnown ? record.migrate(directory, epochs) : record, epochs, spaceHandler);
+        MachineDisks disks = new MachineDisks(directory, record, epochs, spaceHandler);
         boolean done = false;
         try {
             disks.openImages(record.volumes());

@@ -11,7 +11,6 @@ import java.nio.file.NoSuchFileException;
 import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
-import java.util.TreeSet;
 import java.util.UUID;
 import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
@@ -30,20 +29,10 @@ import tools.jackson.databind.node.ObjectNode;
 /// @param recovered null unless the machine runs on the hub
 /// @param kept the first numbers of the segments of the [KeptPoints]
 /// @param unsaved the volumes of a failback's target that may still have the only copy of some writes
-/// @param unprovenAfter the segment of the last point before disks that were admitted without proof, or 0
 public record MachineRecord(
-        UUID generation,
-        List<Volume> volumes,
-        @Nullable Recovered recovered,
-        List<Long> kept,
-        List<String> unsaved,
-        long unprovenAfter) {
+        UUID generation, List<Volume> volumes, @Nullable Recovered recovered, List<Long> kept, List<String> unsaved) {
     private static final String FILE = "machine.json";
     private static final String COPY = FILE + ".copy";
-
-    /// The file in which 0.2.0-beta7 has listed the points before disks that it had admitted without proof.
-    private static final String HOLD = "hold.json";
-
     private static final Logger LOG = LoggerFactory.getLogger(MachineRecord.class);
     private static final int VERSION = 1;
 
@@ -78,7 +67,7 @@ public record MachineRecord(
 
     /// Returns the record of a new machine.
     static MachineRecord fresh() {
-        return new MachineRecord(UUID.randomUUID(), List.of(), null, List.of(), List.of(), 0);
+        return new MachineRecord(UUID.randomUUID(), List.of(), null, List.of(), List.of());
     }
 
     /// Whether a directory holds a machine. One that has lost its record is not a new machine.
@@ -97,35 +86,6 @@ public record MachineRecord(
             }
             return load(directory.path().resolve(COPY), epochs);
         }
-    }
-
-    /// Moves the points of `hold.json` into the record. If the drive is full, the next start repeats that.
-    MachineRecord migrate(LocalDirectory directory, List<Epoch> epochs) {
-        MachineRecord migrated = this;
-        try {
-            TreeSet<Long> held = new TreeSet<>();
-            Json.parse(Files.readString(directory.path().resolve(HOLD))).forEach(number -> held.add(number.asLong()));
-            long last = held.isEmpty() ? unprovenAfter : held.last();
-            held.addAll(kept);
-            migrated = new MachineRecord(generation, volumes, recovered, List.copyOf(held), unsaved, last);
-            migrated.store(directory, epochs);
-            directory.delete(HOLD);
-        } catch (NoSuchFileException _) {
-            // No point is held.
-        } catch (IOException | JacksonException e) {
-            LOG.warn("cannot migrate {} in {}: {}", HOLD, directory.path(), e.getMessage());
-        }
-        return migrated;
-    }
-
-    /// Whether the failback would overwrite disks that were admitted without proof after the point of the failover.
-    public boolean needsConsent() {
-        return recovered != null && unprovenAfter != 0 && recovered.segment() <= unprovenAfter;
-    }
-
-    /// Returns a copy for which [#needsConsent] is false.
-    public MachineRecord withConsent() {
-        return new MachineRecord(generation, volumes, recovered, kept, unsaved, 0);
     }
 
     private static boolean isValid(LocalDirectory directory, String name) {
@@ -187,8 +147,7 @@ public record MachineRecord(
                                     recovered.path("attempt").asInt())
                             : null,
                     json.path("kept").valueStream().map(JsonNode::asLong).toList(),
-                    json.path("unsaved").valueStream().map(JsonNode::asString).toList(),
-                    json.path("unprovenAfter").asLong());
+                    json.path("unsaved").valueStream().map(JsonNode::asString).toList());
         } catch (NoSuchFileException e) {
             throw new IOException("%s is missing. Restore it".formatted(file), e);
         } catch (IOException | IllegalArgumentException | JacksonException e) {
@@ -218,22 +177,22 @@ public record MachineRecord(
     }
 
     public MachineRecord with(UUID other) {
-        return new MachineRecord(other, volumes, recovered, kept, unsaved, unprovenAfter);
+        return new MachineRecord(other, volumes, recovered, kept, unsaved);
     }
 
     public MachineRecord with(List<Volume> others) {
-        return new MachineRecord(generation, List.copyOf(others), recovered, kept, unsaved, unprovenAfter);
+        return new MachineRecord(generation, List.copyOf(others), recovered, kept, unsaved);
     }
 
     public MachineRecord with(@Nullable Recovered now) {
-        return new MachineRecord(generation, volumes, now, kept, unsaved, unprovenAfter);
+        return new MachineRecord(generation, volumes, now, kept, unsaved);
     }
 
     public MachineRecord withKept(List<Long> segments) {
-        return new MachineRecord(generation, volumes, recovered, segments, unsaved, unprovenAfter);
+        return new MachineRecord(generation, volumes, recovered, segments, unsaved);
     }
 
     MachineRecord withUnsaved(List<String> names) {
-        return new MachineRecord(generation, volumes, recovered, kept, names, unprovenAfter);
+        return new MachineRecord(generation, volumes, recovered, kept, names);
     }
 }
