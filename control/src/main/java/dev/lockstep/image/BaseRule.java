@@ -81,8 +81,15 @@ public final class BaseRule {
             return List.of();
         }
         return FileCalls.call(() -> find(written, file -> !isAmong(file, spared)).stream()
-                .filter(it -> !OverlayRecords.switches().hasLeft(it.file()))
+                .filter(it -> !isAbandoned(it.file()))
                 .toList());
+    }
+
+    /// Whether a disk has left an overlay, and no further overlay still reads through it.
+    private static boolean isAbandoned(String overlay) {
+        return OverlayRecords.switches().hasLeft(overlay)
+                && find(Options.EMPTY.with("filename", overlay), _ -> true).stream()
+                        .allMatch(it -> isAbandoned(it.file()));
     }
 
     /// Checks an open image. The overlays above it in the same graph are spared: a fleecing image and a secondary's
@@ -108,10 +115,10 @@ public final class BaseRule {
         return change(base, file -> only == null || isAmong(file, only), Protects.NEVER);
     }
 
-    /// Releases the overlays that a disk has left. Only their switch records show that, so call it before deleting
-    /// those.
+    /// Releases the overlays that a disk has left and no further overlay needs. Only their switch records show that
+    /// they are left, so call it before deleting those.
     public static void releaseLeft(Options base) throws IOException {
-        List<String> _ = change(base, OverlayRecords.switches()::hasLeft, Protects.NEVER);
+        List<String> _ = change(base, BaseRule::isAbandoned, Protects.NEVER);
     }
 
     /// Releases the images that a commit has merged into a base, unless further overlays read through the top one.

@@ -165,6 +165,21 @@ class DiskRestartIT {
         }
     }
 
+    @Test
+    void a_left_overlay_protects_its_base_while_a_clone_reads_through_it() throws Exception {
+        succeed("img create -f qcow2 -b @old -F raw @left");
+        try (Lockstep _ = serve("-f qcow2 @left")) {
+            succeed("disk snapshot --monitor unix:@qmp @top");
+            succeed("img create -f qcow2 -b @left -F qcow2 @clone");
+            succeed("disk move --monitor unix:@qmp @new");
+        }
+        String errors = run("img resize -f raw @old 4M").errors();
+        assertTrue(errors.contains("it is the backing file of"), errors);
+
+        Files.delete(directory.resolve("clone"));
+        succeed("img resize -f raw @old 4M");
+    }
+
     /// Earlier releases have written no lists of overlays.
     @Test
     void the_switch_record_alone_lets_a_snapshot_on_an_export_open_its_base() throws Exception {
