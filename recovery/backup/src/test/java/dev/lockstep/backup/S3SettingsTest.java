@@ -28,7 +28,7 @@ class S3SettingsTest {
         Path aws = Files.createDirectory(home.resolve(".aws"));
         Files.writeString(
                 aws.resolve("credentials"),
-                "# keys\r\n[default]\r\naws_access_key_id=other\r\n[site]\r\nAWS_ACCESS_KEY_ID = id\r\naws_secret_access_key = 'a=b#c' \r\n",
+                "# keys\r\n[default]\r\naws_access_key_id=other\r\n[site]\r\nAWS_ACCESS_KEY_ID = id\r\naws_secret_access_key = 'a=b#c' \r\n  # rotated in May\r\n",
                 Charset.forName(charset));
         Files.writeString(
                 aws.resolve("config"),
@@ -53,6 +53,16 @@ class S3SettingsTest {
         assertFails("cannot find the profile [absent]", variables);
         Files.writeString(aws.resolve("credentials"), "[site]\nhidden\n");
         assertFails("KEY = VALUE", variables);
+    }
+
+    @Test
+    void an_endpoint_without_indentation_in_a_services_section_is_ignored() throws IOException {
+        Files.writeString(
+                Files.createDirectory(home.resolve(".aws")).resolve("config"),
+                "[default]\nendpoint_url = https://s3.test\nservices = own\n[services own]\nsns =\nendpoint_url = https://other.test\n");
+        Map<String, String> variables =
+                Map.of("HOME", home.toString(), "AWS_ACCESS_KEY_ID", "id", "AWS_SECRET_ACCESS_KEY", "s");
+        assertEquals("https://s3.test", S3Settings.fromEnvironment(variables).endpoint());
     }
 
     @Test

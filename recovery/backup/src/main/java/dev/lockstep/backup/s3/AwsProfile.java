@@ -50,19 +50,28 @@ final class AwsProfile {
         TextFile text = TextFile.read(file);
         // Rejects a wrong encoding, except in comments.
         var _ = text.statements("#", ";");
+        // The AWS CLI ignores an indented comment, which the SDK would append to the value above it.
+        String content = text.lenientText().replaceAll("(?dm)^\\h+[#;].*", "");
         try {
-            ProfileFile parsed =
-                    ProfileFile.builder().type(type).content(text.lenientText()).build();
+            ProfileFile parsed = ProfileFile.builder().type(type).content(content).build();
             parsed.profile(name).map(Profile::properties).ifPresent(settings::putAll);
             parsed.getSection("services", settings.getOrDefault("services", ""))
-                    .map(Profile::properties)
-                    .ifPresent(settings::putAll);
+                    .ifPresent(this::addS3Settings);
         } catch (IllegalArgumentException | IndexOutOfBoundsException e) {
             throw new IOException(
                     "cannot read %s: %s. Write [PROFILE], followed by lines of the form KEY = VALUE without indentation"
                             .formatted(file, e.getMessage()),
                     e);
         }
+    }
+
+    /// Any other key may belong to another service, even if it has lost its indentation.
+    private void addS3Settings(Profile services) {
+        services.properties().forEach((key, value) -> {
+            if (key.startsWith("s3.")) {
+                settings.put(key, value);
+            }
+        });
     }
 
     String describe() {
