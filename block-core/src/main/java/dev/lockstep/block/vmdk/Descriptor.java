@@ -84,19 +84,18 @@ record Descriptor(Map<String, String> values, List<Extent> extents) {
         return new Descriptor(values, List.copyOf(extents));
     }
 
-    /// VMware writes the host's code page and declares it in the `encoding` key.
+    /// VMware writes the host's code page and declares it in the `encoding` key. An editor that saves the file with a
+    /// byte order mark leaves that key as it was.
     private static TextFile decode(String name, byte[] bytes) throws BlockException {
         String raw = new String(bytes, StandardCharsets.ISO_8859_1);
         Matcher declared = ENCODING.matcher(raw);
-        String encoding = declared.find() ? declared.group(1) : "UTF-8";
+        String encoding = !raw.startsWith(UTF_8_MARK) && declared.find() ? declared.group(1) : "UTF-8";
         if (WIDE.matcher(raw).lookingAt() || encoding.matches("(?i)UTF-?(16|32).*")) {
             throw invalid(name, "its encoding is UTF-16 or UTF-32; save the file as UTF-8");
         }
         // On Windows, Shift_JIS stands for Microsoft's superset of it.
         String actual = encoding.equalsIgnoreCase("Shift_JIS") ? "windows-31j" : encoding;
-        int start = raw.startsWith(UTF_8_MARK) ? UTF_8_MARK.length() : 0;
-        return new TextFile(
-                name, new String(bytes, start, bytes.length - start, Charset.forName(actual, StandardCharsets.UTF_8)));
+        return new TextFile(name, new String(bytes, Charset.forName(actual, StandardCharsets.UTF_8)));
     }
 
     private static void parseLine(Line line, boolean embedded, Map<String, String> values, List<Extent> extents)

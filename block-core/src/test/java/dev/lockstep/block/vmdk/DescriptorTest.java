@@ -42,6 +42,7 @@ class DescriptorTest {
                         TEXT.replace("\n", "  \n\n"),
                         "\n\n" + TEXT.replace("\n", "\n\t "),
                         "\ufeff" + TEXT,
+                        "\ufeff" + TEXT.replace("version=1", "encoding=\"windows-1252\"\nversion=1"),
                         TEXT.replace("=", " = "),
                         TEXT.replace("version", "Version").replace("CID", "cid"),
                         TEXT.replace("RW ", "rw\t").replace("FLAT", "Flat"),

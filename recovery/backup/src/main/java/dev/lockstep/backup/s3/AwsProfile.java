@@ -53,10 +53,10 @@ final class AwsProfile {
         // The AWS CLI ignores an indented comment, which the SDK would append to the value above it.
         String content = text.lenientText().replaceAll("(?dm)^\\h+[#;].*", "");
         try {
-            ProfileFile parsed = ProfileFile.builder().type(type).content(content).build();
+            ProfileFile parsed =
+                    ProfileFile.builder().type(type).content(content).build();
             parsed.profile(name).map(Profile::properties).ifPresent(settings::putAll);
-            parsed.getSection("services", settings.getOrDefault("services", ""))
-                    .ifPresent(this::addS3Settings);
+            parsed.getSection("services", settings.getOrDefault("services", "")).ifPresent(this::addS3Settings);
         } catch (IllegalArgumentException | IndexOutOfBoundsException e) {
             throw new IOException(
                     "cannot read %s: %s. Write [PROFILE], followed by lines of the form KEY = VALUE without indentation"
