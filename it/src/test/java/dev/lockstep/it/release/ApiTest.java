@@ -28,6 +28,7 @@ import org.junit.jupiter.api.io.TempDir;
 /// Compares the library's API, which `it/api/documented-names.txt` lists, with the previous release and the guides.
 class ApiTest {
     private static final Pattern EXAMPLE = Pattern.compile("(?s)```java\n(.*?\nclass (\\w+).*?)```");
+    private static final Pattern TYPE = Pattern.compile("dev\\.lockstep[\\w.$]+");
 
     private static List<String> names = List.of();
     private static Set<String> current = Set.of();
@@ -72,6 +73,18 @@ class ApiTest {
         Set<String> missing = new TreeSet<>(names);
         current.forEach(it -> missing.remove(nameOf(it)));
         assertEquals(Set.of(), missing);
+    }
+
+    @Test
+    void each_type_in_a_listed_signature_is_listed() {
+        Set<String> used = new TreeSet<>();
+        for (String line : current) {
+            if (nameOf(line).contains("#")) {
+                TYPE.matcher(line).results().forEach(type -> used.add(type.group()));
+            }
+        }
+        used.removeIf(names::contains);
+        assertEquals(Set.of(), used, "add these to it/api/documented-names.txt");
     }
 
     @Test
