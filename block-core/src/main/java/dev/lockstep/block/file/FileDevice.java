@@ -463,12 +463,13 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
         return new HeldFile(path.toString(), copy);
     }
 
-    /// Closes the file. If that reports lost writes, as NFS does, it throws the [BlockException] of
-    /// [BlockDevice#close]. The exception is not declared, so that programs for earlier releases still compile.
+    /// Closes the file.
+    ///
+    /// @throws BlockException if that reports lost writes, as NFS does
     @Override
-    public void close() {
+    public void close() throws BlockException {
         if (closed.compareAndSet(false, true)) {
-            syncs.<RuntimeException>close();
+            syncs.close();
         }
     }
 

@@ -71,9 +71,8 @@ final class FileSync {
 
     /// Closes the file, after evicting the pages that were dirty or in use when a sync failed. It blocks.
     ///
-    /// @throws X a [BlockException] if writes were lost
-    @SuppressWarnings("unchecked")
-    <X extends Exception> void close() throws X {
+    /// @throws BlockException if writes were lost
+    void close() throws BlockException {
         if (unsynced != null && unsynced.hasLosses()) {
             PageCache.evict(file.fd(), device.description());
         }
@@ -82,7 +81,7 @@ final class FileSync {
         int synced = syncs ? FileCalls.call(this::fdatasync) : 0;
         int result = Math.min(synced, file.lock().close());
         if (result < 0 && !options.readOnly()) {
-            throw (X) new BlockException(
+            throw new BlockException(
                     Errno.kind(result),
                     "%s: close: %s; data that was not flushed may be lost"
                             .formatted(device.description(), Errno.text(result)));

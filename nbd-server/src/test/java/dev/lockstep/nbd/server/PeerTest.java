@@ -55,7 +55,7 @@ class PeerTest {
     }
 
     @AfterEach
-    void stop() {
+    void stop() throws IOException {
         server.close();
         device.close();
     }

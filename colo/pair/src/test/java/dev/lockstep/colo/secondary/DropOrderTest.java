@@ -42,8 +42,10 @@ class DropOrderTest {
     private boolean shown;
 
     @AfterEach
-    void close() {
-        files.forEach(FileDevice::close);
+    void close() throws BlockException {
+        for (FileDevice file : files) {
+            file.close();
+        }
     }
 
     @Test
