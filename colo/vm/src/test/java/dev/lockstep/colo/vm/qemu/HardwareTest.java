@@ -9,7 +9,6 @@ import java.io.IOException;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
-import tools.jackson.databind.node.MissingNode;
 import tools.jackson.databind.node.ObjectNode;
 
 class HardwareTest {
@@ -38,7 +37,7 @@ class HardwareTest {
     }
 
     @Test
-    void a_primary_that_does_not_describe_its_hardware_is_accepted() {
-        assertDoesNotThrow(() -> hardware(PRIMARY).requireSame(MissingNode.getInstance()));
+    void equal_hardware_is_accepted() {
+        assertDoesNotThrow(() -> hardware(PRIMARY).requireSame(Json.parse(PRIMARY)));
     }
 }
