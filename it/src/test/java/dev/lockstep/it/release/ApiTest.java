@@ -99,6 +99,8 @@ class ApiTest {
         }
         assertTrue(used.contains("dev.lockstep.nbd.server.NbdServer#serve"), used::toString);
         used.removeIf(it -> !it.startsWith("dev.lockstep.") || names.contains(it));
+        // A class file names the enclosing type of each nested type that it uses.
+        used.removeIf(it -> names.stream().anyMatch(listed -> listed.startsWith(it + "$")));
         assertEquals(Set.of(), used, "add these to it/api/documented-names.txt");
     }
 
