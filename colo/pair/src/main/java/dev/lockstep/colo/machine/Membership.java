@@ -18,7 +18,7 @@ import java.util.stream.Stream;
 /// @param newcomers the members that have never been in sync
 /// @param minReplicas below how many members in sync writes wait; 0 for the default, or [#ALL]
 /// @param writers the hosts whose clients may write; empty for all
-/// @param snapshots empty until the volume's first snapshot. Release 0.2.0-beta3 rejects a record that has it
+/// @param snapshots empty until the volume's first snapshot
 public record Membership(
         long version,
         String primary,
@@ -41,7 +41,7 @@ public record Membership(
     public static final int ALL = -1;
 
     /// The space for the text form in a slot of the state file. It holds six members with the longest names and
-    /// IPv6 addresses. Release 0.2.0-beta3 accepts 1400 bytes.
+    /// IPv6 addresses.
     private static final int TEXT_BYTES_MAX = 5000;
 
     private static final int FIELDS = 7;
