@@ -436,6 +436,9 @@
               <doclint>all,-missing</doclint>
               <!-- `./package library` derives these from it/api/documented-names.txt. -->
               <sourceFileIncludes>${lockstep.api}</sourceFileIncludes>
+              <!-- A module that is inferred from the jar's name would not read jdk.net, so use the class path. -->
+              <legacyMode>true</legacyMode>
+              <additionalOptions>-sourcepath '${project.build.sourceDirectory}'</additionalOptions>
               <additionalJOption>-J${lockstep.jit}</additionalJOption>
             </configuration>
             <executions>
