@@ -4,7 +4,6 @@ import dev.lockstep.cluster.etcd.EtcdMember;
 import dev.lockstep.cluster.simulation.Simulator;
 import dev.lockstep.cluster.simulation.Topology;
 import dev.lockstep.cluster.simulation.etcd.SimulatedStore.Snapshot;
-import dev.lockstep.cluster.training.EtcdStore;
 import dev.lockstep.colo.arbiter.ArbiterOptions;
 import dev.lockstep.colo.arbiter.EtcdClient;
 import dev.lockstep.nbd.Address;
@@ -26,7 +25,7 @@ import tools.jackson.databind.node.ObjectNode;
 
 /// An etcd cluster in a [Simulator]. A member runs while its machine is on, and serves while it reaches a majority.
 ///
-/// All members share one [EtcdStore], so an election takes no time. An idle cluster has one timer for each lease.
+/// All members share one `EtcdStore`, so an election takes no time. An idle cluster has one timer for each lease.
 public final class SimulatedEtcd {
     /// The machine of an etcd that `cluster init` has not configured.
     public static final String EXTERNAL = "etcd";
