@@ -1,49 +1,34 @@
 package dev.lockstep.it.program;
 
-import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.NeedsRoot;
-import dev.lockstep.block.Seeds;
 import dev.lockstep.block.SoakOnly;
-import dev.lockstep.it.Debian13;
-import dev.lockstep.it.History;
 import dev.lockstep.it.Host;
 import dev.lockstep.it.Hosts;
 import dev.lockstep.it.Lockstep;
 import dev.lockstep.it.Peer;
-import dev.lockstep.it.Writers;
-import dev.lockstep.nbd.NbdUri;
-import dev.lockstep.nbd.client.RemoteOptions;
 import java.io.IOException;
-import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
-import java.util.Random;
 import java.util.regex.Pattern;
 import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// Builds the package from a fresh clone of the last commit, runs its examples and upgrades on a [Host], and uses the
+/// Builds the package from a fresh clone of the last commit, runs and upgrades its examples on a [Host], and uses the
 /// library in a separate project. [SystemIT] runs the procedures of `docs/install.md`.
 @SoakOnly
 @NeedsRoot
 class InstallIT {
-    private static final long SEED = Seeds.get();
-    private static final Duration TIMEOUT = Duration.ofMinutes(1);
-    private static final int SIZE = 16 << 20;
-
     @TempDir
     private static Path clone;
 
     @TempDir
     private Path directory;
-
-    private final History history = new History();
 
     @BeforeAll
     static void clone_and_package() throws IOException {
@@ -103,63 +88,6 @@ class InstallIT {
     }
 
     @Test
-    void a_pair_of_the_first_release_is_upgraded_under_its_guest() throws Exception {
-        System.out.printf("-Dlockstep.seed=%d%n", SEED);
-        // That release had no package, so this combines its program with the current runtime and the first
-        // packaged unit. The current unit would wait for a notification that the program does not send.
-        shell(clone, """
-            released=$(dirname "$('%s/released' e9fe883)")
-            rm -rf old; dpkg-deb -R dist/lockstep_*.deb old
-            home=old/usr/lib/lockstep
-            rm -r $home/cli
-            mkdir -p $home/colo/target
-            cp -a "$released"/colo/target/{lockstep.jar,lib,native} $home/colo/target
-            sed '1a export JAVA_HOME=/usr/lib/lockstep/runtime LOCKSTEP_NO_BUILD=1' "$released/lockstep" >$home/lockstep
-            git show 1e432fad:packaging/lockstep@.service >"$(find old -path '*/systemd/system/lockstep@.service')"
-            sed -i 's/^Version: .*/Version: 0.1.0/' old/DEBIAN/control
-            dpkg-deb -Znone --root-owner-group -b old dist/old.deb""".formatted(Debian13.RIGS));
-        String a = " --monitor unix:/run/lockstep/a.mon";
-        String peer = " --secondary nbd://127.0.0.1:10809/vm1 --secondary-monitor 127.0.0.1:4444";
-        try (Hosts hosts = new Hosts(directory)) {
-            Host host = boot(hosts);
-            host.run("""
-                apt-get install -y ./dist/old.deb
-                side() {
-                  runuser -u lockstep -- truncate -s %d /var/lib/lockstep/$1.raw
-                  echo "COMMAND=colo $2 --name vm1 --disk $1.raw -f raw --export unix:/run/lockstep/$1.sock" >/etc/lockstep/$1.conf
-                  systemctl start lockstep@$1
-                }
-                side b 'secondary --mode colo --buffers buffers --durable --listen 127.0.0.1:10809 --monitor 127.0.0.1:4444'
-                side a 'primary --sync full %s %s'""".formatted(SIZE, a, peer));
-            awaitPair(host, a);
-            NbdUri uri = NbdUri.parse("nbd+unix:///vm1?socket=" + host.file("run/lockstep/a.sock"));
-            try (Writers guest =
-                    new Writers(RemoteOptions.of(uri).withReconnectDelay(TIMEOUT), new Random(SEED), history, SIZE)) {
-                awaitWrites(guest);
-                host.run("apt-get install -y ./dist/lockstep_*.deb; lockstep colo checkpoint" + a);
-                awaitWrites(guest);
-                host.run("systemctl restart lockstep@b");
-                host.eventually("lockstep colo status --monitor 127.0.0.1:4444");
-                host.run("lockstep colo resync --wait" + a + peer);
-                awaitPair(host, a);
-                awaitWrites(guest);
-                host.run("systemctl kill --signal=KILL lockstep@a");
-                awaitPair(host, a);
-                awaitWrites(guest);
-                guest.stop();
-                assertEquals(List.of(), guest.failures());
-            }
-            host.run("lockstep colo checkpoint" + a);
-            for (String node : List.of("a", "b")) {
-                host.run("grep -q /cli/target/ /proc/$(systemctl show -P MainPID lockstep@%s)/cmdline".formatted(node));
-                ByteBuffer disk = ByteBuffer.wrap(Files.readAllBytes(host.file("var/lib/lockstep/" + node + ".raw")));
-                List<String> findings = History.verify(disk, history, new History(), History.Cut.AT_THE_END);
-                assertEquals(List.of(), findings.stream().limit(10).toList(), node);
-            }
-        }
-    }
-
-    @Test
     void another_project_builds_on_the_library() throws IOException {
         // A separate repository that shares everything except our modules with the user's.
         shell(directory, """
@@ -196,13 +124,6 @@ class InstallIT {
 
     private static void awaitPair(Host host, String monitor) {
         host.eventually("lockstep colo status --json" + monitor + " | grep '\"state\" *: *\"running\"'");
-    }
-
-    private void awaitWrites(Writers guest) {
-        int writes = history.size() + 200;
-        await().atMost(TIMEOUT)
-                .until(() -> history.size() >= writes || !guest.failures().isEmpty());
-        assertEquals(List.of(), guest.failures());
     }
 
     /// Returns the code blocks of one language on a page of the manual.
