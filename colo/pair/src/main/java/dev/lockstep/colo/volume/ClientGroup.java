@@ -127,7 +127,10 @@ final class ClientGroup {
         try {
             Route.Writer writer = route.openWriter(host.get(), id, term);
             term = writer.term();
-            confirmed = true;
+            if (!confirmed) {
+                confirmed = true;
+                route.ownerArrived(this::isOwner);
+            }
             channel.set(new Channel(route, writer));
             return writer;
         } catch (BlockException e) {

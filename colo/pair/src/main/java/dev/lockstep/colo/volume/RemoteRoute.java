@@ -8,10 +8,13 @@ import dev.lockstep.colo.link.HostLink;
 import dev.lockstep.colo.link.Peer;
 import dev.lockstep.colo.machine.Identity;
 import dev.lockstep.colo.machine.Nonce;
+import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.protocol.LinkJson;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpClient;
+import dev.lockstep.qmp.QmpException;
+import dev.lockstep.runtime.Time;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.ArrayList;
@@ -23,6 +26,7 @@ import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Semaphore;
+import java.util.function.BooleanSupplier;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 import tools.jackson.databind.JsonNode;
@@ -39,6 +43,8 @@ final class RemoteRoute implements Route, AutoCloseable {
 
     /// After this time a request is sent again on a new connection, even if the primary's monitor answers.
     private static final Duration REQUEST_TIMEOUT = Duration.ofSeconds(30);
+
+    private static final Duration RESYNC_POLL = Duration.ofSeconds(1);
 
     private final Candidate node;
     private final VolumeProtocol.Offer offer;
@@ -128,10 +134,6 @@ final class RemoteRoute implements Route, AutoCloseable {
                 writers.put(disks.getLast(), token);
             }
             requireOpen();
-            // Only a new owner moves the role, so that an operator's later switchover stays in effect.
-            if (takesPrimaryRole && heldTerm == 0) {
-                Thread.ofVirtual().name("colo-follow-writer").start(this::requestSwitchover);
-            }
             return new Writer(LinkJson.integer(reply, "term"), disks);
         } catch (BlockException e) {
             throw e;
@@ -155,13 +157,43 @@ final class RemoteRoute implements Route, AutoCloseable {
         }
     }
 
-    private void requestSwitchover() {
-        try (QmpClient client = node.connect()) {
-            JsonNode _ = client.execute("colo-switchover", Json.object(), COMMAND_TIMEOUT);
+    /// Only a new owner, or one that has outlived a restart of this node, moves the role. An operator's later
+    /// switchover therefore stays in effect.
+    @Override
+    public void ownerArrived(BooleanSupplier isOwner) {
+        if (takesPrimaryRole) {
+            Thread.ofVirtual().name("colo-follow-writer").start(() -> takePrimaryRole(isOwner));
+        }
+    }
+
+    /// A primary rejects a switchover while this node resynchronises, so the request is repeated once after that.
+    private void takePrimaryRole(BooleanSupplier isOwner) {
+        try {
+            try {
+                requestSwitchover();
+            } catch (QmpException _) {
+                while (isOwner.getAsBoolean() && !isPrimaryRunning()) {
+                    Time.sleep(RESYNC_POLL);
+                }
+                if (isOwner.getAsBoolean()) {
+                    requestSwitchover();
+                }
+            }
         } catch (IOException | InterruptedException e) {
             LOG.warn(
                     "the primary role did not follow the writer to this host: {}; requests stay forwarded",
                     e.getMessage());
+        }
+    }
+
+    private boolean isPrimaryRunning() throws IOException, InterruptedException {
+        return execute("colo-status", Json.object()).path("state").asString("").equals(State.RUNNING.label());
+    }
+
+    /// Uses a connection that outlives the route, because the switchover ends the route.
+    private void requestSwitchover() throws IOException, InterruptedException {
+        try (QmpClient client = node.connect()) {
+            JsonNode _ = client.execute("colo-switchover", Json.object(), COMMAND_TIMEOUT);
         }
     }
 

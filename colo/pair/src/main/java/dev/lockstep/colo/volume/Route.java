@@ -4,6 +4,7 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.colo.machine.Nonce;
 import java.util.List;
+import java.util.function.BooleanSupplier;
 
 /// A way to the primary's disks, valid until that primary stops serving or cannot be reached.
 public interface Route {
@@ -22,6 +23,11 @@ public interface Route {
     /// @throws BlockException with the kind `DENIED` if the group has lost ownership, or `READ_ONLY` if the host is
     ///     not among the volume's writers
     Writer openWriter(String host, Nonce group, long heldTerm) throws BlockException;
+
+    /// Called when a group has acquired the volume for the first time in this process. It does not block.
+    ///
+    /// @param isOwner whether the group still owns the volume
+    default void ownerArrived(BooleanSupplier isOwner) {}
 
     /// Whether requests may be tried without blocking, because the disks are on this host.
     boolean isLocal();

@@ -128,6 +128,25 @@ class FailoverDefaultsTest {
         await().atMost(TIMEOUT).until(() -> Files.notExists(directory.resolve("b.guest.vm1.writers")));
     }
 
+    /// The resync is slow, so that the guest writes while no switchover is possible.
+    @Test
+    @NeedsPeers
+    void the_primary_role_returns_to_a_qemu_that_has_outlived_its_node() throws Exception {
+        options = it -> it.primaryFollowsWriter(true).resyncRate(256 << 10);
+        startPair();
+        try (Qemu guest = new Qemu("a")) {
+            assertTrue(guest.writes(1));
+            node("a").switchover();
+            assertTrue(guest.writes(2));
+            crash("a");
+            node("b").goAlone();
+            start("a");
+            assertTrue(guest.writes(3));
+            await().atMost(TIMEOUT).until(() -> node("a").status().role() == Role.PRIMARY);
+            assertTrue(guest.writes(4));
+        }
+    }
+
     @Test
     void another_process_stays_fenced_after_a_broken_connection_until_it_closes_the_volume() throws Exception {
         startPair();
