@@ -74,6 +74,10 @@ final class Candidate implements HostLink.Listener {
         return unsupported;
     }
 
+    boolean isLastPrimary() {
+        return forwarder.isLastPrimary(this);
+    }
+
     /// Begins to poll a member, which may turn out to be a single node.
     void pollOnHostLink() {
         onHostLink = HostLink.poll(peer, VolumeProtocol.QUERY, this);

@@ -129,7 +129,7 @@ final class ClientGroup {
             term = writer.term();
             if (!confirmed) {
                 confirmed = true;
-                route.ownerArrived(this::isOwner);
+                route.ownerArrived(host.get(), this::isOwner);
             }
             channel.set(new Channel(route, writer));
             return writer;

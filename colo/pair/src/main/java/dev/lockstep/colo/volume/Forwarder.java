@@ -247,6 +247,13 @@ public final class Forwarder implements AutoCloseable {
         return !closed && candidates.contains(candidate);
     }
 
+    /// Whether neither this node nor another one has replaced a candidate as the primary. It may be unreachable.
+    boolean isLastPrimary(Candidate candidate) {
+        boolean isReplaced =
+                primary().filter(it -> !it.equals(candidate.peer.monitor())).isPresent();
+        return enabled && isCandidate(candidate) && !isReplaced;
+    }
+
     boolean isCurrent(RemoteRoute used) {
         return used.equals(route);
     }

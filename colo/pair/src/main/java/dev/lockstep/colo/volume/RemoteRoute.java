@@ -7,13 +7,13 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.colo.link.HostLink;
 import dev.lockstep.colo.link.Peer;
 import dev.lockstep.colo.machine.Identity;
+import dev.lockstep.colo.machine.MemberStatus.Condition;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.protocol.LinkJson;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpClient;
-import dev.lockstep.qmp.QmpException;
 import dev.lockstep.runtime.Time;
 import java.io.IOException;
 import java.time.Duration;
@@ -160,24 +160,22 @@ final class RemoteRoute implements Route, AutoCloseable {
     /// Only a new owner, or one that has outlived a restart of this node, moves the role. An operator's later
     /// switchover therefore stays in effect.
     @Override
-    public void ownerArrived(BooleanSupplier isOwner) {
+    public void ownerArrived(String host, BooleanSupplier isOwner) {
         if (takesPrimaryRole) {
-            Thread.ofVirtual().name("colo-follow-writer").start(() -> takePrimaryRole(isOwner));
+            Thread.ofVirtual().name("colo-follow-writer").start(() -> takePrimaryRole(host, isOwner));
         }
     }
 
-    /// A primary rejects a switchover while this node resynchronises, so the request is repeated once after that.
-    private void takePrimaryRole(BooleanSupplier isOwner) {
+    /// A primary rejects a switchover while this node resynchronises, so the request waits for that. The wait outlives
+    /// the route, and ends when the owner or the primary changes.
+    private void takePrimaryRole(String host, BooleanSupplier isOwner) {
         try {
-            try {
-                requestSwitchover();
-            } catch (QmpException _) {
-                while (isOwner.getAsBoolean() && !isPrimaryRunning()) {
-                    Time.sleep(RESYNC_POLL);
+            while (isOwner.getAsBoolean() && node.isLastPrimary()) {
+                if (isInSync(host)) {
+                    requestSwitchover(host);
+                    return;
                 }
-                if (isOwner.getAsBoolean()) {
-                    requestSwitchover();
-                }
+                Time.sleep(RESYNC_POLL);
             }
         } catch (IOException | InterruptedException e) {
             LOG.warn(
@@ -186,14 +184,27 @@ final class RemoteRoute implements Route, AutoCloseable {
         }
     }
 
-    private boolean isPrimaryRunning() throws IOException, InterruptedException {
-        return execute("colo-status", Json.object()).path("state").asString("").equals(State.RUNNING.label());
+    /// Whether the primary responds, and reports this host's replica as in sync.
+    private boolean isInSync(String host) throws InterruptedException {
+        try (QmpClient client = node.connect()) {
+            JsonNode status = client.execute("colo-status", Json.object(), COMMAND_TIMEOUT);
+            if (host.isEmpty()) {
+                return status.path("state").asString("").equals(State.RUNNING.label());
+            }
+            return status.path("members")
+                    .valueStream()
+                    .filter(member -> member.path("name").asString("").equals(host))
+                    .anyMatch(member -> member.path("state").asString("").equals(Condition.IN_SYNC.label()));
+        } catch (IOException _) {
+            return false;
+        }
     }
 
     /// Uses a connection that outlives the route, because the switchover ends the route.
-    private void requestSwitchover() throws IOException, InterruptedException {
+    private void requestSwitchover(String host) throws IOException, InterruptedException {
+        ObjectNode arguments = host.isEmpty() ? Json.object() : Json.object().put("to", host);
         try (QmpClient client = node.connect()) {
-            JsonNode _ = client.execute("colo-switchover", Json.object(), COMMAND_TIMEOUT);
+            JsonNode _ = client.execute("colo-switchover", arguments, COMMAND_TIMEOUT);
         }
     }
 

@@ -26,8 +26,9 @@ public interface Route {
 
     /// Called when a group has acquired the volume for the first time in this process. It does not block.
     ///
+    /// @param host the member name of this host; empty if it has none
     /// @param isOwner whether the group still owns the volume
-    default void ownerArrived(BooleanSupplier isOwner) {}
+    default void ownerArrived(String host, BooleanSupplier isOwner) {}
 
     /// Whether requests may be tried without blocking, because the disks are on this host.
     boolean isLocal();
