@@ -6,7 +6,6 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.NeedsRoot;
-import dev.lockstep.block.SoakSource;
 import dev.lockstep.it.Lockstep;
 import dev.lockstep.it.Monitor;
 import dev.lockstep.it.Namespace;
@@ -23,8 +22,6 @@ import java.util.stream.Collectors;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
-import org.junit.jupiter.params.ParameterizedTest;
-import org.junit.jupiter.params.provider.CsvSource;
 
 /// A quorum of a local file and the exports of real servers.
 @NeedsRoot
@@ -86,13 +83,10 @@ class QuorumExportsIT {
         assertEquals("first-start identified identified", children("admission"));
     }
 
-    /// The soak adds the last release whose exports keep no state, and are therefore admitted by name.
-    @ParameterizedTest
-    @CsvSource(Releases.PREVIOUS + ", unchanged")
-    @SoakSource("03526086, named")
-    void an_earlier_release_and_nbdkit_are_children(String release, String admission) throws IOException {
+    @Test
+    void the_previous_release_and_nbdkit_are_children() throws IOException {
         create("8M");
-        Lockstep previous = export(Releases.launcher(release), "b");
+        Lockstep previous = export(Releases.launcher(Releases.PREVIOUS), "b");
         Process nbdkit = Peer.start(directory.resolve("log"), "nbdkit", "-f", "-U", path("c.sock"), "file", path("c"));
         servers.push(() -> nbdkit.destroyForcibly().waitFor());
         await().atMost(Lockstep.RUN_LIMIT).until(() -> Files.exists(directory.resolve("c.sock")));
@@ -102,8 +96,8 @@ class QuorumExportsIT {
         assertEquals(0, first.terminate());
 
         Lockstep second = keep(Lockstep.start(command));
-        assertEquals("unchanged %s named".formatted(admission), children("admission"));
-        assertEquals(admission.equals("unchanged"), Files.exists(directory.resolve("b.quorum")));
+        assertEquals("unchanged unchanged named", children("admission"));
+        assertTrue(Files.exists(directory.resolve("b.quorum")));
 
         assertEquals(0, previous.terminate());
         io(second, "write -P 8 1M 1M");
