@@ -7,6 +7,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.ImageIdentity;
+import dev.lockstep.block.file.StateDirectories;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.open.OptionReader;
 import dev.lockstep.block.open.Options;

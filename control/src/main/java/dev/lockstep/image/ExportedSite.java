@@ -3,6 +3,8 @@ package dev.lockstep.image;
 import dev.lockstep.block.file.ImageFiles;
 import dev.lockstep.block.file.ImageSite;
 import dev.lockstep.block.file.ImageSite.Report;
+import dev.lockstep.block.file.ImageSite.Trait;
+import dev.lockstep.block.graph.EncryptionRule;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
@@ -11,7 +13,10 @@ import dev.lockstep.block.qcow2.Qcow2Device;
 import dev.lockstep.block.quorum.state.LocalSite;
 import dev.lockstep.block.raw.RawDevice;
 import java.nio.file.Path;
+import java.util.EnumSet;
 import java.util.Set;
+import java.util.stream.Collectors;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// Finds the site that an NBD export offers: that of the local file or block device that holds its whole image.
@@ -28,6 +33,13 @@ public final class ExportedSite {
     public static @Nullable ImageSite behind(Graph graph, Gate edge, boolean isTransient) {
         boolean hasTime = true;
         Node node = graph.target(edge);
+        Set<Trait> traits = EnumSet.noneOf(Trait.class);
+        if (isTransient) {
+            traits.add(Trait.TRANSIENT);
+        }
+        if (node != null && EncryptionRule.isEncrypted(node)) {
+            traits.add(Trait.ENCRYPTED);
+        }
         while (node != null && !node.driver().matches("file|host_device")) {
             Gate below = node.children().getOrDefault("file", node.children().get("image"));
             if (below == null || !showsWholeImage(node, below)) {
@@ -38,19 +50,19 @@ public final class ExportedSite {
         }
         boolean hasName =
                 node != null && !node.filename().isEmpty() && !node.filename().startsWith("/dev/fdset/");
-        return node == null || !hasName || isReplicated(graph, node) ? null : siteOf(graph, node, hasTime, isTransient);
+        return node == null || !hasName || isReplicated(graph, node) ? null : siteOf(graph, node, hasTime, traits);
     }
 
     /// @param hasTime false if a driver writes to the file when it closes
-    private static ImageSite siteOf(Graph graph, Node storage, boolean hasTime, boolean isTransient) {
+    /// @param traits those of the export, which are added to those of its storage
+    private static ImageSite siteOf(Graph graph, Node storage, boolean hasTime, Set<Trait> traits) {
         return LocalSite.served(Path.of(storage.filename()).toAbsolutePath(), it -> {
             // Whatever has a lost name now is not the exported image.
             return ImageFiles.lostNames(graph, storage).isEmpty()
                     ? new Report(
                             hasTime ? it.version() : it.version().withoutTime(),
                             it.handle(),
-                            it.holdsState(),
-                            isTransient)
+                            Stream.concat(it.traits().stream(), traits.stream()).collect(Collectors.toSet()))
                     : Report.NOTHING;
         });
     }

@@ -7,6 +7,7 @@ import dev.lockstep.block.QemuLink;
 import dev.lockstep.block.file.ByteLocks;
 import dev.lockstep.block.file.ImageIdentity;
 import dev.lockstep.block.file.SideFiles;
+import dev.lockstep.block.file.StateDirectories;
 import dev.lockstep.qmp.Json;
 import java.io.File;
 import java.io.IOException;

@@ -6,7 +6,7 @@ import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.atomic.AtomicReferenceArray;
 import org.jspecify.annotations.Nullable;
 
-/// Bounds the memory of any number of [ChecksumFile]s. Thread-safe.
+/// Bounds the memory of any number of [ChecksumFile]s and quorums. Thread-safe.
 ///
 /// It keeps recently used pages in a direct-mapped table, and counts the pages that the files have yet to write. Each
 /// file writes only its own pages, so a hung drive delays no other file.
@@ -39,7 +39,7 @@ public final class ChecksumCache {
     }
 
     /// Returns a new key for the pages of one file.
-    long newFile() {
+    public long newFile() {
         return files.incrementAndGet();
     }
 
@@ -47,19 +47,21 @@ public final class ChecksumCache {
         return Math.floorMod(file * FILE_STRIDE + number, recent.length());
     }
 
-    int @Nullable [] get(long file, long number) {
+    /// Returns a recent page, or null.
+    public int @Nullable [] get(long file, long number) {
         Page page = recent.length() == 0 ? null : recent.get(slot(file, number));
         return page != null && page.file == file && page.number == number ? page.checksums : null;
     }
 
-    void put(long file, long number, int[] checksums) {
+    /// Keeps a page in the place of some other.
+    public void put(long file, long number, int[] checksums) {
         if (recent.length() > 0) {
             recent.set(slot(file, number), new Page(file, number, checksums));
         }
     }
 
     /// Forgets a file's pages from `first` to before `end`.
-    void remove(long file, long first, long end) {
+    public void remove(long file, long first, long end) {
         for (long number = first; number < Math.min(end, first + recent.length()); number++) {
             Page page = recent.get(slot(file, number));
             if (page != null && page.file == file && first <= page.number && page.number < end) {

@@ -3,6 +3,7 @@ package dev.lockstep.block.file;
 import dev.lockstep.block.BlockDevice;
 import java.io.IOException;
 import java.time.Duration;
+import java.util.Set;
 import org.jspecify.annotations.Nullable;
 
 /// The place of a child's image, on this host or on an NBD server: it identifies the image, and holds the quorum's
@@ -12,15 +13,30 @@ public interface ImageSite {
     /// What is at a site.
     ///
     /// @param handle equal for two sites only if they are the same storage, unless it is empty
-    /// @param holdsState whether the site has a place for a state file, which a block device has not
-    /// @param isTransient whether the site's server exits when its clients have gone
-    record Report(FileVersion version, String handle, boolean holdsState, boolean isTransient) {
-        public static final Report NOTHING = new Report(FileVersion.UNKNOWN, "", false);
+    record Report(FileVersion version, String handle, Set<Trait> traits) {
+        public static final Report NOTHING = new Report(FileVersion.UNKNOWN, "", Set.of());
 
-        /// Creates the report of a site that outlives its clients.
-        public Report(FileVersion version, String handle, boolean holdsState) {
-            this(version, handle, holdsState, false);
+        public boolean has(Trait trait) {
+            return traits.contains(trait);
         }
+    }
+
+    /// A property of a site, in the order of the bits in an NBD server's report.
+    enum Trait {
+        /// It has a place for a state file.
+        STATE,
+        /// Its server exits when its clients have gone.
+        TRANSIENT,
+        /// Its state file can hold checksums.
+        CHECKSUMS,
+        /// Its server encrypts the image, so checksums of the plain text must not be stored.
+        ENCRYPTED
+    }
+
+    /// An open state file that its server gives to another writer if this one falls silent.
+    interface Lease {
+        /// Whether the server has responded so recently that it cannot have done that. It does not block.
+        boolean isHeld();
     }
 
     /// A remote device whose server may offer the site of its image.
@@ -47,6 +63,10 @@ public interface ImageSite {
     default BlockDevice openState(long bytes, int writer) throws IOException {
         return openState(bytes);
     }
+
+    /// Returns the part of an open state file that holds the checksums, at a site with [Trait#CHECKSUMS]. It reads as
+    /// zeroes where it has not been written, and is closed with that file. It does not block.
+    BlockDevice checksumsOf(BlockDevice state);
 
     /// Returns how long a client that has the state open must be silent before a server lets another displace it.
     default Duration writerTimeout() {

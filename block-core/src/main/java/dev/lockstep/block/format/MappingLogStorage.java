@@ -72,7 +72,7 @@ record MappingLogStorage(Gate image, @Nullable Gate dataFile) {
             boolean _ = BriefCalls.test(handle, INSPECTION_TIMEOUT, () -> {
                 try {
                     ImageSite.Report report = site.inspect(false);
-                    handle.set(report.isTransient() ? "" : report.handle());
+                    handle.set(report.has(ImageSite.Trait.TRANSIENT) ? "" : report.handle());
                     return true;
                 } catch (IOException _) {
                     return false;

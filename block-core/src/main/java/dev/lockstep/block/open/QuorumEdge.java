@@ -9,6 +9,7 @@ import dev.lockstep.block.file.ImageFiles;
 import dev.lockstep.block.file.TruncationGuard;
 import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.Access;
+import dev.lockstep.block.graph.EncryptionRule;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
@@ -243,6 +244,17 @@ public final class QuorumEdge implements ChildSource {
     public boolean isReplica() {
         return target instanceof Edge.Described(Plan plan)
                 && new Option.Text("replication").equals(plan.options().find("driver"));
+    }
+
+    @Override
+    public boolean hasLastingName() {
+        return file() != null || name().matches("(?i)(nbds?|gluster|rbd)[:+].*");
+    }
+
+    @Override
+    public boolean isEncrypted() {
+        Node node = node();
+        return node != null && EncryptionRule.isEncrypted(node);
     }
 
     @Override

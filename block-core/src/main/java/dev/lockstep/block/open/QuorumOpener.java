@@ -6,6 +6,7 @@ import dev.lockstep.block.quorum.QuorumEvent;
 import dev.lockstep.block.quorum.QuorumOptions;
 import dev.lockstep.block.quorum.QuorumOptions.ReadPattern;
 import dev.lockstep.block.quorum.QuorumSettings;
+import dev.lockstep.block.quorum.state.HostStates;
 import dev.lockstep.block.quorum.vote.ChildSource;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -19,12 +20,12 @@ import java.util.function.Consumer;
 /// |---|---|
 /// | `children` | the copies |
 /// | `vote-threshold` | how many must agree; all by default |
-/// | `read-pattern` | `quorum` (by vote) or `fifo` (the first that does not fail) |
-/// | `rewrite-corrupted` | repairs a child that was outvoted; off by default |
+/// | `read-pattern` | `checked` (one child; the default, not in QEMU), `quorum` (all) or `fifo` (the first) |
+/// | `rewrite-corrupted` | `on` repairs a child that was outvoted, and `off` none; by default, checksums decide |
 /// | `blkverify` | compares two children for a test; off by default |
-/// | `resync` | reconnects and updates children in the background; as `rewrite-corrupted` by default (not in QEMU) |
+/// | `resync` | `on` lets a read-only quorum update its children too (not in QEMU) |
 /// | `io-timeout` | seconds after which a child that hangs is left out; 10 by default (not in QEMU) |
-/// | `state` | the state file, or `off`; by default `IMAGE.quorum` beside each regular file (not in QEMU) |
+/// | `state` | the state file, or `off`; by default each child and the server have one (not in QEMU) |
 /// | `prefer` | the child whose data is kept after a split brain (not in QEMU) |
 ///
 /// @param listener receives events on a request's thread and must not block; events name children
@@ -33,11 +34,14 @@ public record QuorumOpener(Consumer<QuorumEvent> listener) implements Opener {
     @Override
     public Opening read(NodeOptions options) throws BlockException {
         boolean rewrites = options.bool("rewrite-corrupted", false);
-        boolean resyncs = options.bool("resync", rewrites);
+        boolean resyncs = options.bool("resync", false);
+        if (!options.bool("resync", true)) {
+            throw options.invalid("a quorum always resynchronises a child that returns; omit resync=off");
+        }
         int threshold = (int) options.number("vote-threshold", 1, QuorumDevice.CHILDREN_MAX, 0);
-        ReadPattern pattern = options.choice("read-pattern", ReadPattern.class, ReadPattern.QUORUM);
+        ReadPattern pattern = options.choice("read-pattern", ReadPattern.class, ReadPattern.CHECKED);
         List<ChildSource> children = List.copyOf(
-                options.copies("children", rewrites || resyncs, pattern == ReadPattern.QUORUM && threshold != 1));
+                options.copies("children", rewrites || resyncs, pattern != ReadPattern.FIFO && threshold != 1));
         QuorumOptions how = new QuorumOptions(
                 threshold == 0 ? children.size() : threshold, pattern, rewrites, options.bool("blkverify", false));
         if (how.blkverify() && (children.size() != 2 || how.threshold() != 2)) {
@@ -54,12 +58,13 @@ public record QuorumOpener(Consumer<QuorumEvent> listener) implements Opener {
         QuorumSettings settings = new QuorumSettings(
                 how,
                 rewrites || resyncs || !options.common().readOnly(),
-                resyncs,
+                options.bool("rewrite-corrupted", true),
                 Duration.ofSeconds(options.number(
                         "io-timeout", 1, Integer.MAX_VALUE, QuorumSettings.IO_TIMEOUT_DEFAULT.toSeconds())),
                 !state.equals("off"),
                 state.equals("on") || state.equals("off") ? null : Path.of(state),
-                options.textOrNull("prefer"));
+                options.textOrNull("prefer"),
+                HostStates.usual());
         return () -> QuorumDevice.open(options.common().nodeName(), settings, children, listener);
     }
 }

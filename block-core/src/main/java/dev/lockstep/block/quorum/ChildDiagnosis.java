@@ -34,7 +34,8 @@ final class ChildDiagnosis {
                 .filter(it -> it.missed.isEmpty() && it.damaged.isEmpty())
                 .count();
         boolean isOutvoted = members >= Math.max(2, io.settings.threshold());
-        boolean mayBeRight = (!isOutvoted || rule == Admission.OTHER_SIZE)
+        boolean mayBeRight = (!isOutvoted
+                        || (rule == Admission.FOREIGN && voter.gate().size() != io.ledger.size()))
                 && Objects.requireNonNullElse(voter.excused, voter.missed).isEmpty();
         return "Check its name. "
                 + (mayBeRight ? "If it has the data to keep, %s before a client writes. ".formatted(keep) : "")
@@ -72,8 +73,9 @@ final class ChildDiagnosis {
                 .findFirst()
                 .orElse(null);
         boolean isBlocked = offline != null && offline.kind() == BlockException.Kind.UNSUPPORTED;
-        String remedy = (isBlocked ? "Remove that obstacle" : "Repair its storage")
-                + "%s, or run `lockstep quorum replace`".formatted(io.settings.resyncs() ? "" : " and " + REPAIR);
+        String remedy =
+                (isBlocked ? "Remove that obstacle" : "Repair its storage") + ", or run `lockstep quorum replace`";
+        Voter replaced = voter.replaces;
         State state = offline == null ? State.FAILED : State.OFFLINE;
         String problem = null;
         if (offline != null && voter.isForeign) {
@@ -89,6 +91,9 @@ final class ChildDiagnosis {
             problem = "this quorum child is read-only. " + remedy;
         } else if (voter.isWriteOnly()) {
             state = State.WRITE_ONLY;
+        } else if (replaced != null) {
+            state = State.OUTDATED;
+            problem = "this quorum child is being filled to replace %s; %d bytes remain".formatted(replaced, outdated);
         } else if (outdated > 0) {
             state = State.OUTDATED;
             problem = "%d bytes of this quorum child %s; %s%s"
@@ -97,7 +102,7 @@ final class ChildDiagnosis {
                                     voter.excused != null
                                             ? "are unverified, because it was copied, renamed or modified"
                                             : "are outdated",
-                                    io.settings.resyncs() ? "if the resync does not reduce them, " : "",
+                                    io.settings.writes() ? "if the resync does not reduce them, " : "",
                                     REPAIR)
                     + (io.ledger.missedBy(_ -> true, voter.missed).isEmpty()
                             ? ""
@@ -123,6 +128,7 @@ final class ChildDiagnosis {
                 new QuorumChild(voter.child().node(), voter.gate()),
                 voter.source.name(),
                 state,
+                replaced == null ? null : replaced.toString(),
                 rule == null ? null : rule.toString(),
                 voter.faults.get(),
                 damaged,

@@ -5,9 +5,10 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @param child a placeholder outside the graph while the child cannot be opened
 /// @param name its file name or URI
+/// @param replaces the name of the child whose place it takes once it has been filled; null for a member
 /// @param admission the name of the rule that has last decided on the child; null if it has not been open
-/// @param faults the requests since the start that it failed, or in which it was outvoted
-/// @param damagedBytes the bytes that are outdated, or were outvoted or unreadable and have not been repaired
+/// @param faults the requests since the start that it failed, or in which it returned wrong data
+/// @param damagedBytes the bytes that are outdated, or were wrong or unreadable and have not been repaired
 /// @param outdatedBytes the bytes in which it may have missed a write
 /// @param repairedBytes the bytes since the start that were rewritten with the data of the other children
 /// @param problem the cause and the remedy; null if the child is healthy
@@ -16,6 +17,7 @@ public record ChildStatus(
         QuorumChild child,
         String name,
         State state,
+        @Nullable String replaces,
         @Nullable String admission,
         long faults,
         long damagedBytes,
@@ -30,7 +32,7 @@ public record ChildStatus(
         WRITE_ONLY,
         /// It is still being compared, after an interrupted write.
         RECONCILING,
-        /// It was outvoted, or could not be read.
+        /// It has returned wrong data, or could not be read.
         DAMAGED,
         /// It may have missed writes, and has no vote there.
         OUTDATED,

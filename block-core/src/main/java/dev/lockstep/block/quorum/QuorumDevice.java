@@ -1,10 +1,12 @@
 package dev.lockstep.block.quorum;
 
+import dev.lockstep.block.AbandonableCalls;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.Capabilities.Support;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.Polling;
 import dev.lockstep.block.RangeSet;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.file.BriefCalls;
@@ -18,11 +20,14 @@ import dev.lockstep.block.quorum.member.QuorumSize;
 import dev.lockstep.block.quorum.state.Ballot;
 import dev.lockstep.block.quorum.state.LocalSite;
 import dev.lockstep.block.quorum.state.StateCopy;
+import dev.lockstep.block.quorum.vote.ChecksumUpdate;
 import dev.lockstep.block.quorum.vote.ChildIo;
 import dev.lockstep.block.quorum.vote.ChildSource;
 import dev.lockstep.block.quorum.vote.Comparison;
+import dev.lockstep.block.quorum.vote.Comparison.Repair;
 import dev.lockstep.block.quorum.vote.FaultListener;
 import dev.lockstep.block.quorum.vote.Ledger;
+import dev.lockstep.block.quorum.vote.ServerState;
 import dev.lockstep.block.quorum.vote.Voter;
 import java.nio.ByteBuffer;
 import java.nio.file.Path;
@@ -32,7 +37,9 @@ import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import java.util.OptionalLong;
 import java.util.Set;
+import java.util.UUID;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.Consumer;
@@ -45,12 +52,15 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
     /// The maximum number of children. Each costs one virtual thread per request.
     public static final int CHILDREN_MAX = Membership.CHILDREN_MAX;
 
+    private static final String REPLACING = "another child is being replaced; wait for that to end";
+
     private final QuorumOptions options;
 
     private final ChildIo io;
     private final Ledger ledger;
     private final Membership membership;
     private final QuorumReader reader;
+    private final Repairer repairer;
     private final AtomicBoolean isClosed = new AtomicBoolean();
     private volatile @Nullable BlockException closeFailure;
     private volatile Consumer<QuorumEvent> listener;
@@ -74,26 +84,28 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
 
     /// Opens a quorum without starting its background work.
     ///
-    /// @param namedSite lets a test put a faulty drive below the file that the option `state` names
+    /// @param serverSite lets a test put a faulty drive below the server's own state file
     QuorumDevice(
             String name,
             QuorumSettings settings,
             List<ChildSource> children,
             Consumer<QuorumEvent> listener,
-            UnaryOperator<ImageSite> namedSite)
+            UnaryOperator<ImageSite> serverSite)
             throws BlockException {
         this.listener = listener;
         options = settings.options();
         Path state = settings.stateFile();
         Optional<Path> owner =
                 children.stream().flatMap(it -> Stream.ofNullable(it.file())).findFirst();
-        ImageSite site = state == null ? null : namedSite.apply(LocalSite.named(state, owner.orElse(state)));
-        io = new ChildIo(name, settings.forVote(), this::reportBad, site);
+        ImageSite named = state == null ? null : LocalSite.named(state, owner.orElse(state));
+        io = new ChildIo(
+                name, settings.forVote(), this::reportBad, new ServerState(settings.host(), named, serverSite));
         ledger = io.ledger;
         membership = new Membership(io);
-        reader = new QuorumReader(io, membership, options.rewriteCorrupted());
+        reader = new QuorumReader(io, membership, options.readPattern(), settings.usualPolicy());
+        repairer = new Repairer(io, membership, settings.usualPolicy());
         sizes = new QuorumSize(io, new AtomicBoolean());
-        upkeep = new Upkeep(io, membership, reader);
+        upkeep = new Upkeep(io, membership, repairer);
         try {
             membership.open(children);
         } catch (BlockException | RuntimeException e) {
@@ -173,7 +185,27 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
 
     /// Returns a message for each state file that cannot be updated.
     public List<String> stateProblems() {
-        return io.store.problems();
+        return Stream.concat(io.store.problems().stream(), io.checksums.problems().stream())
+                .toList();
+    }
+
+    /// Returns the ID in the quorum's state, which a copy of all children does not share; empty without a state.
+    public Optional<UUID> id() {
+        return io.store.copies().isEmpty()
+                ? Optional.empty()
+                : Optional.of(io.store.last().quorum());
+    }
+
+    /// Returns the number of bytes that have no checksum yet; empty if the quorum keeps none.
+    public OptionalLong uncheckedBytes() {
+        if (io.checksums.isEnabled()) {
+            return OptionalLong.of(ledger.checks.unchecked().count());
+        }
+        boolean mayGetThem = !io.settings.writes()
+                && io.settings.keepsState()
+                && io.isRedundant()
+                && ledger.voters().stream().anyMatch(it -> it.isAttached && !it.isEncrypted);
+        return mayGetThem ? OptionalLong.of(size()) : OptionalLong.empty();
     }
 
     /// Adds a child, which should hold the same data, with a copy of the state beside it. It votes where a comparison
@@ -195,7 +227,7 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
 
     /// Compares the ranges that only one child is known to have, so that [#removeChild] is quick.
     public void prepareRemoval(String child) throws BlockException {
-        reader.repairAll(membership.uniqueRanges(find(child)));
+        long _ = repairer.repairAll(membership.uniqueRanges(find(child)), repairer.usual);
     }
 
     /// Announces that a device which is about to replace a child is a mirror of this quorum, and so lacks nothing.
@@ -205,8 +237,15 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
         membership.mirrored = device;
     }
 
+    /// Brings the children up to date with the graph and with their connections, for an operator's command.
+    private void admitChildren() throws BlockException {
+        if (membership.followChildren()) {
+            membership.admitReturned();
+        }
+    }
+
     private Voter find(String name) throws BlockException {
-        membership.followChildren();
+        admitChildren();
         return ledger.all().stream()
                 .filter(it -> it.isCalled(name))
                 .findFirst()
@@ -226,23 +265,26 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
         } else if (preferred != null) {
             throw io.invalid("a child can be preferred only in a repair");
         }
-        var policy = new Comparison.Policy(repairs, _ -> repairs, preferred == null ? null : find(preferred));
-        membership.followChildren();
+        var policy = new Comparison.Policy(
+                repairs ? Repair.VOTED : Repair.NOWHERE, repairs, preferred == null ? null : find(preferred));
+        admitChildren();
         membership.checkDistinct(ledger.online(), _ -> true);
         if (io.settings.writes()) {
             // A flush fails on a truncated file, of which the comparison may read no missing part.
             var _ = io.flush(ledger.online(), 0);
         }
         upkeep.restoreChildren(_ -> repairs);
-        membership.followChildren();
+        admitChildren();
         AtomicLong undecided = new AtomicLong();
         Set<Voter> absent = new HashSet<>();
         Map<Voter, Long> unsettled = new HashMap<>();
-        PageCache.bypassing(() -> reader.repairAll(RangeSet.of(0, size()), policy, progress, it -> {
+        PageCache.bypassing(() -> repairer.repairAll(RangeSet.of(0, size()), policy, progress, it -> {
             undecided.addAndGet(it.undecidedBytes());
             absent.addAll(it.absentChildren());
             ledger.voters().forEach(voter -> unsettled.merge(voter, it.unsettledBytes(voter), Long::sum));
         }));
+        io.checksums.writeAll();
+        io.checksums.updateStaleCopies();
         io.store.refresh();
         if (!io.settings.writes()) {
             unsettled.forEach((voter, bytes) -> voter.unsettledBytes = bytes);
@@ -257,15 +299,35 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
 
     /// Prepares and overwrites a new child with the quorum's data, and then removes an old one. A failure keeps the old
     /// one, unless that was not usable or has the same name.
+    ///
+    /// @param progress fails with `GONE` if the process stops, and the next start then continues the replacement
     public void replace(String child, ChildSource next, Preparation preparation, Progress progress)
             throws BlockException {
+        runReplacement(next, replacement -> {
+            if (ledger.members().size() < ledger.all().size()) {
+                throw io.invalid(REPLACING);
+            }
+            replacement.finish(replacement.begin(find(child), next, preparation), progress);
+        });
+    }
+
+    /// Completes a replacement that a restart has interrupted, as [#replace] does.
+    ///
+    /// @param next the name of the new child
+    public void resumeReplacement(String next, Progress progress) throws BlockException {
+        Voter voter = find(next);
+        runReplacement(voter.source, replacement -> replacement.finish(voter, progress));
+    }
+
+    private void runReplacement(ChildSource next, AbandonableCalls.Action<Replacement> steps) throws BlockException {
         checkWritable("replace a child");
-        if (!io.replacement.compareAndSet(null, next)) {
-            throw io.invalid("another child is being replaced; wait for that to end");
+        // The upkeep takes the turn of an interrupted replacement for a moment in each round.
+        if (!Polling.until(Duration.ofSeconds(1), () -> io.replacement.compareAndSet(null, next))) {
+            throw io.invalid(REPLACING);
         }
         try {
             upkeep.restoreChildren(_ -> false);
-            new Replacement(io, membership, reader, progress).run(find(child), next, preparation);
+            steps.run(new Replacement(io, membership, repairer));
         } finally {
             io.replacement.set(null);
             io.onFault.run();
@@ -321,7 +383,12 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
         // A child's call may outlive this one, and a guest may change its buffer between two children.
         boolean copies = io.isRedundant();
         ByteBuffer data = copies ? ChildIo.BUFFERS.take(length).put(source).flip() : source;
-        if (change(offset, length, flags, (_, child) -> child.gate().write(offset, data.duplicate(), flags))
+        if (change(
+                        offset,
+                        length,
+                        data.slice(),
+                        flags,
+                        (_, child) -> child.gate().write(offset, data.duplicate(), flags))
                 && copies) {
             ChildIo.BUFFERS.release(data);
         }
@@ -332,23 +399,31 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
     @Override
     public void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
         Set<WriteFlag> all = WriteFlag.without(flags, WriteFlag.FAST);
-        boolean _ = change(offset, length, flags, (_, child) -> child.gate().zero(offset, length, all));
+        boolean _ =
+                change(offset, length, null, flags, (_, child) -> child.gate().zero(offset, length, all));
     }
 
     /// Runs [ChildIo#change], and repeats it if a child has reconnected meanwhile.
-    private boolean change(long offset, long length, Set<WriteFlag> flags, Ballot.Call<Voter> call)
+    ///
+    /// @param data null for zeroes
+    private boolean change(
+            long offset, long length, @Nullable ByteBuffer data, Set<WriteFlag> flags, Ballot.Call<Voter> call)
             throws BlockException {
+        io.checksums.makeRoom();
         for (int retries = 0; ; retries++) {
             long reconnections = io.reconnections();
             boolean isLast = retries >= ledger.all().size() || !io.isRedundant();
-            membership.followChildren();
-            try (var _ = io.lockSectors(offset, length)) {
-                boolean isFree = io.change(offset, length, flags.contains(WriteFlag.FUA), call);
+            boolean hasSpare = membership.followChildren();
+            try (var _ = io.lockBlocks(offset, length)) {
+                ChecksumUpdate update = io.checksums.isEnabled()
+                        ? ChecksumUpdate.of(io.checksums, offset, length, data, reader::checkedBlock)
+                        : ChecksumUpdate.NONE;
+                boolean isFree = io.change(offset, length, flags.contains(WriteFlag.FUA), update, call);
                 if (isLast || io.reconnections() == reconnections) {
                     return isFree && retries == 0;
                 }
             } catch (BlockException e) {
-                if (isLast || io.reconnections() == reconnections) {
+                if (isLast || (!hasSpare && io.reconnections() == reconnections)) {
                     listener.accept(new QuorumEvent.Failure(io.name, offset, length));
                     throw e;
                 }
@@ -363,11 +438,11 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
 
     @Override
     public void flush() throws BlockException {
-        membership.followChildren();
+        boolean _ = membership.followChildren();
         io.flush();
         // The state beside an export that has just reconnected is out of reach until that child is admitted again.
-        membership.followChildren();
-        io.store.storeMarks();
+        boolean _ = membership.followChildren();
+        io.store.storeSize();
     }
 
     @Override
@@ -416,7 +491,7 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
 
     @Override
     public void grow(long bytes) throws BlockException {
-        membership.followChildren();
+        boolean _ = membership.followChildren();
         sizes.grow(bytes);
     }
 
@@ -449,6 +524,7 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
         try {
             if (isClean) {
                 flush();
+                io.checksums.writeAll();
             }
         } catch (BlockException _) {
             // The failure has been reported, and the next start recovers as after a crash.

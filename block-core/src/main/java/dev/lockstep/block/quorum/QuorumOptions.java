@@ -16,6 +16,8 @@ public record QuorumOptions(int threshold, ReadPattern readPattern, boolean rewr
 
     /// How a quorum reads.
     public enum ReadPattern {
+        /// Reads from the fastest child, and checks the checksums. It votes where there are none.
+        CHECKED,
         /// Reads from all children and votes.
         QUORUM,
         /// Reads from the first child that succeeds.

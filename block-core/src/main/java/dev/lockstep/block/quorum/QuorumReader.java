@@ -7,88 +7,133 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.RangeLock;
-import dev.lockstep.block.RangeSet;
 import dev.lockstep.block.RangeSet.Run;
 import dev.lockstep.block.copy.ExtentMaps;
 import dev.lockstep.block.file.PageCache;
+import dev.lockstep.block.quorum.QuorumOptions.ReadPattern;
 import dev.lockstep.block.quorum.member.Membership;
 import dev.lockstep.block.quorum.state.Ballot;
+import dev.lockstep.block.quorum.vote.ChecksumTable;
 import dev.lockstep.block.quorum.vote.ChildIo;
 import dev.lockstep.block.quorum.vote.Comparison;
 import dev.lockstep.block.quorum.vote.FaultListener.Operation;
 import dev.lockstep.block.quorum.vote.Ledger;
+import dev.lockstep.block.quorum.vote.ReadOrder;
 import dev.lockstep.block.quorum.vote.Readings;
-import dev.lockstep.block.quorum.vote.Settings;
 import dev.lockstep.block.quorum.vote.Voter;
 import java.nio.ByteBuffer;
 import java.util.List;
-import java.util.function.Consumer;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
-/// Reads the children of a quorum, for clients and for repairs. Thread-safe.
+/// Reads the children of a quorum for its clients. Thread-safe.
+///
+/// A read asks one child, and returns its data if that has the checksums. Otherwise, and where there are no checksums,
+/// it asks all children.
 final class QuorumReader {
-    /// How much a repair locks and reads at once. Each step may cost a flush.
-    private static final int STEP_BYTES = 4 << 20;
-
     private static final int NOW_BYTES_MAX = 1 << 20;
 
-    /// With repairs, a read of this size also resynchronises its range, so that reading the disk repairs all of it.
-    private static final int RESYNC_BYTES_MIN = 64 << 10;
+    /// How often a read is repeated on the other children, to see whether they have become faster.
+    private static final long PROBE_INTERVAL_NANOS = 1_000_000_000;
+
+    /// Reads whole blocks into a buffer from index 0 on, and returns false if it has declined.
+    @FunctionalInterface
+    private interface BlockRead {
+        boolean run(long offset, ByteBuffer target) throws BlockException;
+    }
 
     private final ChildIo io;
     private final Membership membership;
     private final Ledger ledger;
-    private final Settings settings;
+    private final ReadPattern pattern;
+    private final Comparison.Policy policy;
+    private volatile long nextProbeNanos = System.nanoTime();
 
-    /// The policy of reads and of the background resync.
-    final Comparison.Policy usual;
-
-    QuorumReader(ChildIo io, Membership membership, boolean rewrites) {
+    QuorumReader(ChildIo io, Membership membership, ReadPattern pattern, Comparison.Policy policy) {
         this.membership = membership;
         this.io = io;
+        this.pattern = pattern;
+        this.policy = policy;
         ledger = io.ledger;
-        settings = io.settings;
-        usual = new Comparison.Policy(rewrites, _ -> io.settings.resyncs(), null);
     }
 
-    private int votesNeeded() {
-        return settings.votes() ? settings.threshold() : 1;
+    /// Runs a read on the whole blocks of a range, because a checksum covers no less.
+    private boolean inWholeBlocks(long offset, ByteBuffer target, BlockRead read) throws BlockException {
+        int length = target.remaining();
+        Run blocks = Comparison.wholePages(new Run(offset, offset + length));
+        long end = Math.max(offset + length, Math.min(blocks.end(), ledger.size()));
+        boolean isDone;
+        if (!io.checksums.isEnabled() || end - blocks.first() == length) {
+            isDone = read.run(offset, target.slice());
+        } else {
+            ByteBuffer whole = ChildIo.BUFFERS.take((int) (end - blocks.first()));
+            try {
+                isDone = read.run(blocks.first(), whole.slice());
+                target.put(target.position(), whole, (int) (offset - blocks.first()), isDone ? length : 0);
+            } finally {
+                ChildIo.BUFFERS.release(whole);
+            }
+        }
+        target.position(isDone ? target.limit() : target.position());
+        return isDone;
+    }
+
+    /// Returns the children of which any one may answer a read, in the order in which they are asked.
+    ///
+    /// @param plain see [Ledger#plainVoters]
+    /// @param expected the checksums of the range, or null
+    private List<Voter> singleSources(List<Voter> plain, int @Nullable [] expected, long offset, int length) {
+        if (pattern == ReadPattern.FIFO || !io.isRedundant()) {
+            boolean isKnown =
+                    expected != null || !io.isRedundant() || !ledger.checks.needsComparison(offset, offset + length);
+            return isKnown ? plain : List.of();
+        }
+        // A server that has lost its majority may have been succeeded, and would return old data.
+        boolean isEnough = pattern == ReadPattern.CHECKED && expected != null && io.isReadQuorum(Voter::isInTouch);
+        return isEnough ? ReadOrder.of(plain) : List.of();
     }
 
     /// Returns the children whose agreement suffices for a read; none if it needs a [Comparison] of all.
-    private List<Voter> plainVoters(long offset, int length) {
-        io.requests.increment();
-        List<Voter> plain = ledger.plainVoters(offset, offset + length);
-        boolean resyncs = usual.rewrites() && length >= RESYNC_BYTES_MIN;
-        int needed = Math.max(votesNeeded(), resyncs ? ledger.working().size() : 0);
-        return plain.size() < needed ? List.of() : plain;
+    private List<Voter> electorate(List<Voter> plain) {
+        return io.isReadQuorum(plain::contains) ? plain : List.of();
     }
 
-    boolean readNow(long offset, ByteBuffer target) {
-        int length = target.remaining();
+    boolean readNow(long offset, ByteBuffer target) throws BlockException {
+        return target.remaining() <= NOW_BYTES_MAX && inWholeBlocks(offset, target, this::readBlocksNow);
+    }
+
+    private boolean readBlocksNow(long offset, ByteBuffer target) {
+        int length = target.limit();
         long changes = ledger.changes();
         List<Voter> plain;
-        try (RangeLock.@Nullable Hold hold = length > NOW_BYTES_MAX ? null : io.locks.tryShared(offset, length)) {
-            plain = hold == null ? List.of() : plainVoters(offset, length);
+        int[] expected;
+        io.requests.increment();
+        try (RangeLock.@Nullable Hold hold = io.locks.tryShared(offset, length)) {
+            if (hold == null) {
+                return false;
+            }
+            plain = ledger.plainVoters(offset, offset + length);
+            expected = io.checksums.expected(offset, length, false);
         }
-        // Even these reads can hang. They hold no lock, so that the read which has a time-out can replace them.
-        if (plain.isEmpty()) {
+        if (plain.isEmpty() || (expected == null && io.checksums.isEnabled())) {
             return false;
         }
-        boolean agree = readNow(plain.getFirst(), offset, target);
-        if (settings.votes()) {
-            ByteBuffer other = ChildIo.BUFFERS.take(length);
-            // A read that misses the page cache starts its drive's request, so the drives work in parallel.
-            for (int index = 1; index < plain.size() && (agree || PageCache.hasMissed()); index++) {
-                agree = readNow(plain.get(index), offset, other) && agree && other.equals(target);
-            }
-            ChildIo.BUFFERS.release(other);
+        // Even these reads can hang. They hold no lock, so that the read which has a time-out can replace them.
+        List<Voter> sources = singleSources(plain, expected, offset, length);
+        boolean isRead = sources.isEmpty()
+                ? agreeNow(electorate(plain), offset, target)
+                : readNow(sources.getFirst(), offset, target);
+        return isRead && changes == ledger.changes() && (expected == null || ChecksumTable.matches(expected, target));
+    }
+
+    private static boolean agreeNow(List<Voter> voters, long offset, ByteBuffer target) {
+        boolean agree = !voters.isEmpty() && readNow(voters.getFirst(), offset, target);
+        ByteBuffer other = ChildIo.BUFFERS.take(target.limit());
+        // A read that misses the page cache starts its drive's request, so the drives work in parallel.
+        for (int index = 1; index < voters.size() && (agree || PageCache.hasMissed()); index++) {
+            agree = readNow(voters.get(index), offset, other) && agree && other.equals(target);
         }
-        agree &= changes == ledger.changes();
-        if (agree) {
-            target.position(target.limit());
-        }
+        ChildIo.BUFFERS.release(other);
         return agree;
     }
 
@@ -108,15 +153,11 @@ final class QuorumReader {
     /// @param retries how often the read is repeated after a child has reconnected during it
     private void read(long offset, ByteBuffer target, int retries) throws BlockException {
         long reconnections = io.reconnections();
-        membership.followChildren();
+        boolean hasSpare = membership.followChildren();
         int length = target.remaining();
+        io.requests.increment();
         try {
-            if (settings.votes() || !readFirst(offset, target.slice())) {
-                try (var _ = io.lockSectors(offset, length)) {
-                    readByVote(offset, target.slice(), plainVoters(offset, length));
-                }
-            }
-            target.position(target.limit());
+            boolean _ = inWholeBlocks(offset, target, this::readBlocks);
             for (Voter voter : ledger.voters()) {
                 // QEMU would have read a rejected child, and reported it as outvoted.
                 if (voter.isForeign && voter.differsAt >= offset && voter.differsAt < offset + length) {
@@ -124,7 +165,7 @@ final class QuorumReader {
                 }
             }
         } catch (BlockException e) {
-            if (retries > 0 && io.reconnections() != reconnections) {
+            if (retries > 0 && (hasSpare || io.reconnections() != reconnections)) {
                 read(offset, target, retries - 1);
                 return;
             }
@@ -132,45 +173,87 @@ final class QuorumReader {
         }
     }
 
-    /// Reads from the first child that is current and does not fail. Returns false if the range needs a vote.
-    private boolean readFirst(long offset, ByteBuffer target) throws BlockException {
-        int length = target.limit();
-        try (var _ = io.locks.shared(offset, length)) {
-            List<Voter> plain = plainVoters(offset, length);
-            if (!io.isRedundant() && !plain.isEmpty()) {
-                Ballot.Call<Voter> read = (_, voter) -> voter.gate().read(offset, target);
-                Ballot<Voter> ballot = io.hold(plain, 1, Operation.READ, offset, length, read);
-                if (ballot.failure(0) != null) {
-                    throw io.failure(ballot);
-                }
+    private boolean readBlocks(long offset, ByteBuffer target) throws BlockException {
+        try (var _ = io.locks.shared(offset, target.limit())) {
+            if (readOne(offset, target)) {
                 return true;
             }
-            for (Voter voter : plain) {
-                try (Readings readings =
-                        Readings.read(io, List.of(voter), voter.equals(plain.getLast()) ? 1 : 0, offset, length)) {
-                    ByteBuffer data = readings.unanimous(List.of(voter), length);
-                    if (data != null) {
-                        target.put(data);
-                        return true;
-                    }
+        }
+        try (var _ = io.lockBlocks(offset, target.limit())) {
+            readByVote(offset, target, electorate(ledger.plainVoters(offset, offset + target.limit())));
+        }
+        return true;
+    }
+
+    /// Returns the block at an offset for a write of a part of it; null if it has no checksum, or no child has its
+    /// data. The caller holds its lock.
+    @Nullable
+    ByteBuffer checkedBlock(long offset) {
+        int length = (int) Math.min(PAGE_BYTES, ledger.size() - offset);
+        ByteBuffer block = ByteBuffer.allocate(length);
+        int[] expected = io.checksums.expected(offset, length, true);
+        try {
+            if (expected == null) {
+                return null;
+            } else if (!readOne(offset, block.duplicate())) {
+                readByVote(offset, block.duplicate(), List.of());
+            }
+            return block;
+        } catch (BlockException _) {
+            return null;
+        }
+    }
+
+    /// Reads from the first suitable child that does not fail. Returns false if the range needs a vote.
+    private boolean readOne(long offset, ByteBuffer target) throws BlockException {
+        int length = target.limit();
+        int[] expected = io.isRedundant() ? io.checksums.expected(offset, length, true) : null;
+        List<Voter> sources = singleSources(ledger.plainVoters(offset, offset + length), expected, offset, length);
+        if (!io.isRedundant() && !sources.isEmpty()) {
+            Ballot.Call<Voter> read = (_, voter) -> voter.gate().read(offset, target);
+            Ballot<Voter> ballot = io.hold(sources, 1, Operation.READ, offset, length, read);
+            if (ballot.failure(0) != null) {
+                throw io.failure(ballot);
+            }
+            return true;
+        }
+        for (Voter voter : sources) {
+            List<Voter> asked = List.of(voter);
+            if (pattern == ReadPattern.CHECKED && System.nanoTime() - nextProbeNanos >= 0) {
+                nextProbeNanos = System.nanoTime() + PROBE_INTERVAL_NANOS;
+                io.probeOthers(asked, offset, Math.min(length, NOW_BYTES_MAX));
+            }
+            try (Readings readings =
+                    Readings.timed(io, asked, voter.equals(sources.getLast()) ? 1 : 0, offset, length)) {
+                ByteBuffer data = readings.unanimous(asked, length);
+                if (data != null) {
+                    boolean isRight = expected == null || ChecksumTable.matches(expected, data);
+                    target.put(0, data, 0, isRight ? length : 0);
+                    return isRight;
+                } else if (readings.isUnreadable(voter) && policy.repair() != Comparison.Repair.NOWHERE) {
+                    // A comparison rewrites the bad sector.
+                    return false;
                 }
             }
-            return false;
         }
+        return false;
     }
 
     private void readByVote(long offset, ByteBuffer target, List<Voter> plain) throws BlockException {
         int length = target.limit();
         List<Voter> asked = plain.isEmpty() ? ledger.voters() : plain;
-        try (Readings readings = Readings.read(io, asked, votesNeeded(), offset, length)) {
+        int needed = io.settings.readThreshold();
+        ledger.checks.confirmSoon(offset, offset + length);
+        try (Readings readings = Readings.read(io, asked, needed, offset, length)) {
             ByteBuffer data = readings.unanimous(plain, length);
-            if (data != null) {
-                target.put(data);
+            int[] expected = data == null ? null : io.checksums.expected(offset, length, true);
+            if (data != null && (expected == null || ChecksumTable.matches(expected, data))) {
+                target.put(0, data, 0, length);
                 return;
             }
-            Comparison comparison = new Comparison(io, usual, readings, offset, length, target);
+            Comparison comparison = new Comparison(io, policy, readings, offset, length, target);
             String obstacle = comparison.obstacle();
-            int half = half(offset, length);
+            int half = Repairer.half(offset, length);
             if (obstacle != null && asked.size() < ledger.voters().size()) {
                 readByVote(offset, target, List.of());
             } else if (obstacle != null && half > 0 && io.isRedundant() && comparison.needsSmallerReads()) {
@@ -179,7 +262,7 @@ final class QuorumReader {
             } else {
                 comparison.apply();
                 if (obstacle != null) {
-                    throw readings.shortage(votesNeeded())
+                    throw readings.shortage(needed)
                             .orElse(new BlockException(
                                     Kind.IO,
                                     "%s: read of %d bytes at 0x%x: %s"
@@ -189,100 +272,24 @@ final class QuorumReader {
         }
     }
 
-    /// Returns the length of the first half of a range in whole blocks, or 0 if the range lies within one block.
-    private static int half(long offset, int length) {
-        int half = (int) ((offset + Math.max(PAGE_BYTES, length / 2)) / PAGE_BYTES * PAGE_BYTES - offset);
-        return half < length ? half : 0;
-    }
-
     List<Extent> extents(long offset, long length) throws BlockException {
-        List<Voter> plain = ledger.plainVoters(offset, offset + length);
-        if (plain.size() < votesNeeded() && length > STEP_BYTES) {
-            return extents(offset, Math.max(STEP_BYTES, Long.highestOneBit(length - 1)));
+        List<Voter> plain = ledger.plainVoters(offset, offset + length).stream()
+                .filter(Voter::isMember)
+                .toList();
+        if (plain.size() < io.settings.readThreshold() && length > Repairer.STEP_BYTES) {
+            return extents(offset, Math.max(Repairer.STEP_BYTES, Long.highestOneBit(length - 1)));
         }
         if (!io.isRedundant() && !plain.isEmpty()) {
             return plain.getFirst().gate().extents(offset, length);
         }
-        List<List<Extent>> votes = io.extents(plain, votesNeeded(), offset, length, ExtentLimit.isFirstOnly()).stream()
-                .flatMap(Stream::ofNullable)
-                .limit(settings.votes() ? plain.size() : 1)
-                .toList();
+        List<List<Extent>> votes =
+                io.extents(plain, io.settings.readThreshold(), offset, length, ExtentLimit.isFirstOnly()).stream()
+                        .flatMap(Stream::ofNullable)
+                        .limit(io.settings.votes() ? plain.size() : 1)
+                        .toList();
         // A client does not read a hole, so too few votes must not establish one.
-        return votes.size() < votesNeeded()
+        return votes.size() < io.settings.readThreshold()
                 ? List.of(Extent.of(offset, length, Extent.Kind.DATA))
                 : votes.stream().reduce(ExtentMaps::agree).orElseThrow();
-    }
-
-    /// Compares and repairs the start of a range, and returns where it has stopped.
-    ///
-    /// @param findings receives each comparison that was applied
-    long repairStep(long offset, long end, Comparison.Policy policy, Consumer<Comparison> findings)
-            throws BlockException {
-        membership.followChildren();
-        long zeroes = io.holeEnd(ledger.online(), offset, end) - offset;
-        long step = zeroes == end - offset ? zeroes : (offset + zeroes) / PAGE_BYTES * PAGE_BYTES - offset;
-        if (step <= 0) {
-            // The step ends with the last block that has data in any child.
-            long limit = Math.min(end, offset + STEP_BYTES);
-            RangeSet data = io.dataRanges(ledger.online(), offset, limit);
-            Run last =
-                    data.isEmpty() ? new Run(offset, offset + 1) : data.runs().getLast();
-            step = Math.min(limit, Comparison.wholePages(last).end()) - offset;
-        }
-        try (var _ = io.lockSectors(offset, step)) {
-            List<Voter> online = ledger.online();
-            long length = Math.min(step, ledger.size() - offset);
-            if (length <= 0) {
-                return end;
-            }
-            if (zeroes >= length && io.holeEnd(online, offset, offset + length) == offset + length) {
-                Comparison comparison =
-                        new Comparison(io, policy, Readings.zeroes(online), offset, length, ByteBuffer.allocate(0));
-                comparison.apply();
-                findings.accept(comparison);
-                return offset + length;
-            }
-            repair(offset, (int) Math.min(length, STEP_BYTES), policy, findings);
-            return offset + Math.min(length, STEP_BYTES);
-        }
-    }
-
-    private void repair(long offset, int length, Comparison.Policy policy, Consumer<Comparison> findings)
-            throws BlockException {
-        int half = half(offset, length);
-        ByteBuffer data = ChildIo.BUFFERS.take(length);
-        try (Readings readings = Readings.read(io, ledger.voters(), 1, offset, length)) {
-            // The operator's choice must not replace sectors that a smaller read would decide.
-            var unaided = new Comparison.Policy(policy.rewrites(), policy.resyncs(), null);
-            Comparison comparison = new Comparison(io, unaided, readings, offset, length, data);
-            if (half == 0 || !comparison.needsSmallerReads()) {
-                if (policy.preferred() != null) {
-                    comparison = new Comparison(io, policy, readings, offset, length, data);
-                }
-                comparison.apply();
-                findings.accept(comparison);
-                return;
-            }
-        } finally {
-            ChildIo.BUFFERS.release(data);
-        }
-        repair(offset, half, policy, findings);
-        repair(offset + half, length - half, policy, findings);
-    }
-
-    /// Compares some ranges, and repairs them as a read would.
-    void repairAll(RangeSet ranges) throws BlockException {
-        repairAll(ranges, usual, (_, _) -> {}, _ -> {});
-    }
-
-    /// Compares and repairs some ranges, and passes on each comparison.
-    void repairAll(RangeSet ranges, Comparison.Policy policy, Progress progress, Consumer<Comparison> findings)
-            throws BlockException {
-        for (Run run : ranges.runs()) {
-            for (long at = run.first(); at < run.end(); at = repairStep(at, run.end(), policy, findings)) {
-                progress.update(at, ledger.size());
-            }
-        }
-        progress.update(ledger.size(), ledger.size());
     }
 }

@@ -3,57 +3,64 @@ package dev.lockstep.block.quorum;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Polling;
+import dev.lockstep.block.RangeSet;
 import dev.lockstep.block.quorum.member.Membership;
 import dev.lockstep.block.quorum.state.Participant;
 import dev.lockstep.block.quorum.vote.ChildIo;
 import dev.lockstep.block.quorum.vote.ChildSource;
-import dev.lockstep.block.quorum.vote.Comparison;
 import dev.lockstep.block.quorum.vote.Fill;
 import dev.lockstep.block.quorum.vote.Voter;
 import java.io.IOException;
 
-/// Replaces one child of a quorum that may be in use.
-record Replacement(ChildIo io, Membership membership, QuorumReader reader, Progress progress) {
-    void run(Voter old, ChildSource source, Preparation preparation) throws BlockException {
+/// Replaces one child of a quorum that may be in use. The state records the new child, so after an interruption the
+/// resync fills it, and the upkeep completes the replacement.
+record Replacement(ChildIo io, Membership membership, Repairer repairer) {
+    /// Adds the new child.
+    Voter begin(Voter old, ChildSource source, Preparation preparation) throws BlockException {
         String place = Voter.placeOf(source);
         if (io.ledger.all().stream().anyMatch(it -> !it.equals(old) && it.isCalled(place))) {
             throw io.invalid("%s is a child already; name another image".formatted(source.name()));
         }
-        boolean isInPlace = old.isCalled(place);
-        if (isInPlace) {
-            if (!becomesIdle(old)) {
-                throw io.invalid(
-                        "%s has a request in flight that could undo a newer write; end it, or name another image"
-                                .formatted(old));
-            }
-            if (!old.isDispensable(io.ledger) && membership.uniqueRanges(old).isEmpty()) {
-                throw io.invalid(
-                        ("%s may have the only good copy, because the other children are offline, failed or damaged. "
-                                        + "Repair those first, or name another image")
-                                .formatted(old));
-            }
-            membership.remove(old, true);
-            boolean _ = old.source.close();
+        if (old.isCalled(place)) {
+            vacate(old);
         }
-        Voter next;
         try {
             preparation.run();
-            next = membership.add(source, old);
+            return membership.add(source, old);
         } catch (IOException e) {
             boolean _ = source.close();
             throw Participant.asBlockException(e);
         }
+    }
+
+    /// Closes a child whose image is about to be overwritten.
+    private void vacate(Voter old) throws BlockException {
+        if (!becomesIdle(old)) {
+            throw io.invalid("%s has a request in flight that could undo a newer write; end it, or name another image"
+                    .formatted(old));
+        }
+        if (!old.isDispensable(io.ledger) && membership.uniqueRanges(old).isEmpty()) {
+            throw io.invalid(
+                    ("%s may have the only good copy, because the other children are offline, failed or damaged. "
+                                    + "Repair those first, or name another image")
+                            .formatted(old));
+        }
+        membership.remove(old, true);
+        boolean _ = old.source.close();
+    }
+
+    /// Fills the new child, and swaps it in. A failure removes it, unless it is a member by then, or the cause is that
+    /// the process stops.
+    void finish(Voter next, Progress progress) throws BlockException {
         try {
-            // A child that cannot vote would only raise the number of votes that the copy needs.
-            if (!old.isOnline() || (old.failure != null && old.isDispensable(io.ledger))) {
-                retire(old, next);
-            }
-            fill(next);
-            retire(old, next);
+            swapIfDue(next);
+            fill(next, progress);
+            io.checksums.updateStaleCopies();
+            swap(next);
         } catch (BlockException e) {
-            if (io.ledger.all().contains(old)) {
+            if (!next.isMember() && e.kind() != Kind.GONE) {
                 membership.remove(next, false);
-                boolean _ = source.close();
+                boolean _ = next.source.close();
             }
             throw e;
         } finally {
@@ -61,10 +68,20 @@ record Replacement(ChildIo io, Membership membership, QuorumReader reader, Progr
         }
     }
 
-    private void fill(Voter next) throws BlockException {
+    /// Swaps a new child in once it has been filled, or the old one is of no use. The threshold may need it then.
+    void swapIfDue(Voter next) throws BlockException {
+        Voter old = next.replaces;
+        if (old == null || !next.isWorking()) {
+            return;
+        }
+        boolean isUseless = !old.isOnline() || (old.failure != null && old.isDispensable(io.ledger));
+        if (isUseless || io.ledger.query(next.missed::isEmpty)) {
+            swap(next);
+        }
+    }
+
+    private void fill(Voter next, Progress progress) throws BlockException {
         long faults = next.faults.get();
-        var policy = new Comparison.Policy(
-                reader.usual.rewrites(), reader.usual.resyncs().or(next::equals), null);
         Progress watched = (_, total) -> {
             if (next.faults.get() > faults) {
                 BlockException failure = next.failure;
@@ -76,9 +93,10 @@ record Replacement(ChildIo io, Membership membership, QuorumReader reader, Progr
         Fill fill = new Fill(io, next);
         do {
             watched.update(0, io.ledger.size());
-            membership.followChildren();
+            boolean _ = membership.followChildren();
         } while (fill.step());
-        reader.repairAll(io.ledger.query(() -> next.missed.within(0, io.ledger.size())), policy, watched, _ -> {});
+        RangeSet rest = io.ledger.query(() -> next.missed.within(0, io.ledger.size()));
+        repairer.repairAll(rest, repairer.usual, watched, _ -> {});
         long lacking = io.ledger.query(next.missed::count);
         if (lacking > 0) {
             throw new BlockException(
@@ -89,9 +107,10 @@ record Replacement(ChildIo io, Membership membership, QuorumReader reader, Progr
         }
     }
 
-    private void retire(Voter old, Voter next) throws BlockException {
-        if (io.ledger.all().contains(old)) {
-            membership.remove(old, false);
+    private void swap(Voter next) throws BlockException {
+        Voter old = next.replaces;
+        if (old != null) {
+            membership.swap(old, next);
             try {
                 old.probe(io.settings.ioTimeout(), old.source::close);
             } catch (BlockException e) {

@@ -19,17 +19,16 @@ import java.nio.ByteBuffer;
 import java.time.Duration;
 import java.util.Comparator;
 import java.util.HashMap;
-import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
-import java.util.Set;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
 import java.util.function.Predicate;
 import java.util.stream.Stream;
 
-/// The background work of a quorum: it takes children back, resynchronises them, and maintains the state files.
+/// The background work of a quorum: it takes children back, resynchronises them, computes the missing checksums,
+/// and maintains the state files.
 ///
 /// Its thread runs while the quorum has a state, an export or a fault, so any other quorum that is never closed
 /// does not keep one.
@@ -38,20 +37,21 @@ final class Upkeep {
     private static final Duration REOPEN_INTERVAL = Duration.ofSeconds(10);
     private static final int ROUNDS_PER_SWEEP = 5;
 
+    /// While clients are active, each sweep writes this many batches of checksums, so that a page collects changes.
+    private static final int BATCHES_PER_SWEEP = 4;
+
     /// A pass that makes no progress is followed by a pause of this many times its duration.
     private static final int PAUSE_FACTOR = 20;
 
     private final ChildIo io;
     private final Ledger ledger;
     private final Membership membership;
-    private final QuorumReader reader;
+    private final Repairer repairer;
+    private final Backfill backfill;
     private final Semaphore running = new Semaphore(1);
     private final CountDownLatch stopped = new CountDownLatch(1);
 
     // Only the thread that holds `running` uses the fields below.
-
-    /// The children that have been compared since they last returned, which is all that a quorum without `resync` does.
-    private final Set<Voter> compared = new HashSet<>();
 
     /// The fills of the present pass, which precede its comparisons.
     private final Map<Voter, Fill> fills = new HashMap<>();
@@ -60,17 +60,18 @@ final class Upkeep {
     private List<Voter> targets = List.of();
 
     private List<Voter> online = List.of();
-    private long reconnections;
+    private long clientRequests;
     private long cursor;
     private long rounds;
     private long passNanos;
     private long leftBytes;
     private long pausedUntilNanos = System.nanoTime();
 
-    Upkeep(ChildIo io, Membership membership, QuorumReader reader) {
+    Upkeep(ChildIo io, Membership membership, Repairer repairer) {
         this.io = io;
         this.membership = membership;
-        this.reader = reader;
+        this.repairer = repairer;
+        backfill = new Backfill(io, repairer);
         ledger = io.ledger;
     }
 
@@ -83,7 +84,7 @@ final class Upkeep {
 
     private void run() {
         try {
-            boolean isBusy = false;
+            boolean isBusy = backfill();
             while (!stopped.await(isBusy ? 0 : INTERVAL.toNanos(), TimeUnit.NANOSECONDS) && isNeeded()) {
                 isBusy = round(false);
             }
@@ -99,7 +100,7 @@ final class Upkeep {
 
     private boolean isNeeded() {
         return io.store.isStarted()
-                || pendingBytes(candidates()) > 0
+                || (io.settings.writes() && pendingBytes(candidates()) > 0)
                 || ledger.voters().stream().anyMatch(it -> it.isRemote() || !it.isWorking());
     }
 
@@ -114,29 +115,25 @@ final class Upkeep {
         }
     }
 
-    /// Does the work of about one interval, and returns whether the resync has more to do.
+    /// Does the work of about one interval, and returns whether there is more to do at once.
     ///
     /// @param isEager whether to do also what is not due
     boolean round(boolean isEager) {
         try {
-            long found = io.reconnections();
-            membership.followChildren();
-            if (found != reconnections) {
-                reconnections = found;
-                compared.clear();
+            if (membership.followChildren()) {
+                membership.admitReturned();
             }
             ledger.voters().forEach(this::probeIfIdle);
-            compared.removeIf(it -> !it.isOnline() || it.disconnection() != null);
-            Predicate<Voter> isGivenUp = it -> !it.isAttached
-                    || Stream.ofNullable(it.source.remote()).anyMatch(export -> export.failure() != null);
-            restoreChildren(it -> (io.settings.resyncs() || (it.isPinned && isGivenUp.test(it)))
-                    && (isEager || (!it.isAttached && !it.isForeign) || System.nanoTime() - it.nextReopenNanos >= 0));
+            restoreChildren(
+                    it -> isEager || (!it.isAttached && !it.isForeign) || System.nanoTime() - it.nextReopenNanos >= 0);
             if (!online.equals(ledger.online()) || isEager) {
                 online = ledger.online();
                 pausedUntilNanos = System.nanoTime();
             }
+            boolean sweeps = ++rounds % ROUNDS_PER_SWEEP == 0 || isEager;
+            boolean hasChecksumsToWrite = maintainChecksums(sweeps, isEager);
             io.store.refresh();
-            if (++rounds % ROUNDS_PER_SWEEP == 0 || isEager) {
+            if (sweeps) {
                 ledger.voters().forEach(this::checkPlace);
                 io.store.sweep(io.locks);
             }
@@ -145,13 +142,50 @@ final class Upkeep {
             }
             if (membership.pollAdmissions()) {
                 for (Voter voter : online) {
-                    reader.repairAll(ledger.query(() -> voter.damaged.within(0, ledger.size())));
+                    long _ = repairer.repairAll(
+                            ledger.query(() -> voter.damaged.within(0, ledger.size())), repairer.usual);
                 }
             }
-            return System.nanoTime() - pausedUntilNanos >= 0 && resync();
+            if (System.nanoTime() - pausedUntilNanos >= 0 && resync()) {
+                return true;
+            }
+            completeReplacement();
+            return backfill() || hasChecksumsToWrite;
         } catch (BlockException e) {
             ChildIo.LOG.debug("{}: the resync is repeated later", io.description(), e);
             return false;
+        }
+    }
+
+    private boolean maintainChecksums(boolean sweeps, boolean isEager) {
+        long before = clientRequests;
+        clientRequests = io.requests.sum();
+        int batches = clientRequests == before || isEager ? Integer.MAX_VALUE : sweeps ? BATCHES_PER_SWEEP : 0;
+        return io.checksums.maintain(io.locks, batches, System.nanoTime() + INTERVAL.toNanos(), isEager);
+    }
+
+    /// Computes checksums for about one interval, and returns whether more are missing.
+    private boolean backfill() {
+        long began = System.nanoTime();
+        try {
+            return io.settings.writes()
+                    && backfill.run(() -> System.nanoTime() - began < INTERVAL.toNanos() && stopped.getCount() > 0);
+        } catch (BlockException e) {
+            ChildIo.LOG.debug("{}: the checksums are computed later", io.description(), e);
+            return false;
+        }
+    }
+
+    /// Swaps in the new child of a replacement that a restart has interrupted.
+    private void completeReplacement() throws BlockException {
+        for (Voter voter : ledger.voters()) {
+            if (!voter.isMember() && io.replacement.compareAndSet(null, voter.source)) {
+                try {
+                    new Replacement(io, membership, repairer).swapIfDue(voter);
+                } finally {
+                    io.replacement.set(null);
+                }
+            }
         }
     }
 
@@ -252,9 +286,7 @@ final class Upkeep {
 
     private List<Voter> candidates() {
         return ledger.query(() -> ledger.working().stream()
-                .filter(it -> !it.missed.isEmpty()
-                        && !it.source.equals(io.replacement.get())
-                        && (io.settings.resyncs() || !compared.contains(it)))
+                .filter(it -> !it.missed.isEmpty() && !it.source.equals(io.replacement.get()))
                 .toList());
     }
 
@@ -270,10 +302,10 @@ final class Upkeep {
             targets = candidates();
         }
         while (System.nanoTime() - began < INTERVAL.toNanos() && stopped.getCount() > 0) {
-            membership.followChildren();
+            boolean _ = membership.followChildren();
             List<Voter> working = candidates();
             boolean isFilling = false;
-            for (Voter child : io.settings.resyncs() ? working : List.<Voter>of()) {
+            for (Voter child : working) {
                 isFilling |=
                         fills.computeIfAbsent(child, _ -> new Fill(io, child)).step();
             }
@@ -295,7 +327,7 @@ final class Upkeep {
                 return false;
             }
             Run pages = Comparison.wholePages(next);
-            cursor = reader.repairStep(pages.first(), Math.min(pages.end(), ledger.size()), reader.usual, _ -> {});
+            cursor = repairer.step(pages.first(), Math.min(pages.end(), ledger.size()), repairer.usual, _ -> {});
         }
         passNanos += System.nanoTime() - began;
         return true;
@@ -303,8 +335,6 @@ final class Upkeep {
 
     private void endPass() {
         fills.clear();
-        compared.addAll(targets);
-        compared.retainAll(ledger.voters());
         long left = pendingBytes(candidates());
         pausedUntilNanos = System.nanoTime() + (left > 0 && left == leftBytes ? PAUSE_FACTOR * passNanos : 0);
         leftBytes = left;

@@ -10,6 +10,7 @@ import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.quorum.ChildStatus.State;
 import dev.lockstep.block.quorum.SimulatedChild.Kind;
+import dev.lockstep.block.quorum.state.HostStates;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.file.Files;
@@ -71,7 +72,8 @@ abstract class AdmissionFixture {
                         Duration.ofMinutes(1),
                         true,
                         namesState ? directory.resolve("state") : null,
-                        preferred),
+                        preferred,
+                        new HostStates(List.of())),
                 children);
     }
 

@@ -14,6 +14,7 @@ import dev.lockstep.block.drive.SimulatedFile;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Resizable;
+import dev.lockstep.block.quorum.state.HostStates;
 import dev.lockstep.block.quorum.vote.ChildSource;
 import java.nio.ByteBuffer;
 import java.time.Duration;
@@ -111,7 +112,8 @@ class FillTest {
         kept = new Child(new SimulatedDrive("kept").sparseFile(size));
         old = new Child(new SimulatedDrive("old").sparseFile(size));
         next = new Child(new SimulatedDrive("next").sparseFile(size));
-        var settings = new QuorumSettings(options, true, resyncs, Duration.ofMinutes(1), false, null, null);
+        var settings = new QuorumSettings(
+                options, true, resyncs, Duration.ofMinutes(1), false, null, null, new HostStates(List.of()));
         quorum = new QuorumDevice("q", settings, List.of(kept.source(), old.source()), _ -> {}, site -> site);
         for (long offset : dataOffsets) {
             quorum.write(offset, AdmissionFixture.data(1), WriteFlag.DURABLE);

@@ -13,6 +13,7 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.block.quorum.QuorumOptions.ReadPattern;
 import dev.lockstep.block.quorum.state.Ballot;
+import dev.lockstep.block.quorum.state.HostStates;
 import dev.lockstep.block.quorum.state.Participant;
 import dev.lockstep.block.quorum.vote.ChildSource;
 import dev.lockstep.block.quorum.vote.OpenChild;
@@ -99,7 +100,14 @@ class HungChildTest {
     /// Opens children with a threshold of 2, and returns whether each is open.
     private static List<Boolean> open(int timeoutSeconds, Runnable... delays) throws BlockException {
         var settings = new QuorumSettings(
-                QuorumOptions.voting(2), true, false, Duration.ofSeconds(timeoutSeconds), false, null, null);
+                QuorumOptions.voting(2),
+                true,
+                false,
+                Duration.ofSeconds(timeoutSeconds),
+                false,
+                null,
+                null,
+                new HostStates(List.of()));
         List<ChildSource> children = Stream.of(delays)
                 .<ChildSource>map(it -> new SlowSource(it.toString(), null, it))
                 .toList();

@@ -6,16 +6,25 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
+import dev.lockstep.block.quorum.state.HostStates;
 import java.io.IOException;
 import java.time.Duration;
+import java.util.List;
 import java.util.Random;
 import org.junit.jupiter.api.Test;
 
 /// A power cut while a start replaces the write-intent bitmap of a run that has crashed.
 class InterruptedStartTest extends AdmissionFixture {
     private void startWithStateOn(SimulatedChild system) throws BlockException {
-        var settings =
-                new QuorumSettings(REPAIR, true, true, Duration.ofMinutes(1), true, directory.resolve("state"), null);
+        var settings = new QuorumSettings(
+                REPAIR,
+                true,
+                true,
+                Duration.ofMinutes(1),
+                true,
+                directory.resolve("state"),
+                null,
+                new HostStates(List.of()));
         quorum = SimulatedChild.quorum(settings, children, _ -> system.site());
     }
 

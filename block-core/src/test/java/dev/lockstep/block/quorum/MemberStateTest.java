@@ -17,6 +17,7 @@ import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.drive.SimulatedDrive.Fault;
 import dev.lockstep.block.quorum.QuorumOptions.ReadPattern;
 import dev.lockstep.block.quorum.SimulatedChild.Kind;
+import dev.lockstep.block.quorum.state.HostStates;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.file.Files;
@@ -604,7 +605,8 @@ class MemberStateTest extends AdmissionFixture {
     void a_majority_continues_after_an_absent_child_was_opened_on_its_own() throws IOException {
         startAndWrite(REPAIR, SERVED, SERVED, SERVED);
         SimulatedChild rescued = children.getLast();
-        var alone = new QuorumSettings(MIRROR, true, false, Duration.ofMinutes(1), true, null, null);
+        var alone = new QuorumSettings(
+                MIRROR, true, false, Duration.ofMinutes(1), true, null, null, new HostStates(List.of()));
         SimulatedChild.quorum(alone, List.of(rescued)).close();
         rescued.reconnections.incrementAndGet();
 

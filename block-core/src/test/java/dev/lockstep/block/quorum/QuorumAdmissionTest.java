@@ -16,6 +16,7 @@ import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.drive.SimulatedDrive.Fault;
 import dev.lockstep.block.quorum.SimulatedChild.Kind;
+import dev.lockstep.block.quorum.state.HostStates;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.time.Duration;
@@ -251,7 +252,8 @@ class QuorumAdmissionTest extends AdmissionFixture {
     @Test
     void children_of_two_quorums_are_reported_as_misnamed() throws IOException {
         create(FILE, FILE, FILE, FILE);
-        var settings = new QuorumSettings(MIRROR, true, true, Duration.ofMinutes(1), true, null, null);
+        var settings = new QuorumSettings(
+                MIRROR, true, true, Duration.ofMinutes(1), true, null, null, new HostStates(List.of()));
         for (int first : List.of(0, 2)) {
             quorum = SimulatedChild.quorum(settings, children.subList(first, first + 2));
             write(0, first + 1);

@@ -16,6 +16,7 @@ import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.drive.SimulatedDrive.Fault;
 import dev.lockstep.block.quorum.ChildStatus.State;
+import dev.lockstep.block.quorum.state.HostStates;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.file.Path;
@@ -78,7 +79,15 @@ class QuorumDriveFaultTest {
     void a_verification_fails_if_it_has_skipped_a_child_that_is_back() throws IOException {
         List<SimulatedChild> drives = drives();
         SimulatedChild absent = drives.getFirst();
-        var settings = new QuorumSettings(QuorumOptions.voting(2), true, true, Duration.ofMinutes(1), true, null, null);
+        var settings = new QuorumSettings(
+                QuorumOptions.voting(2),
+                true,
+                true,
+                Duration.ofMinutes(1),
+                true,
+                null,
+                null,
+                new HostStates(List.of()));
         SimulatedChild.quorum(settings, drives).close();
         absent.drive.set(Fault.DEAD);
         try (QuorumDevice quorum = SimulatedChild.quorum(settings, drives)) {
@@ -101,7 +110,15 @@ class QuorumDriveFaultTest {
     @Slow
     void a_pause_of_all_drives_takes_none_offline() throws Exception {
         List<SimulatedChild> drives = drives();
-        var settings = new QuorumSettings(QuorumOptions.voting(2), true, true, Duration.ofSeconds(2), true, null, null);
+        var settings = new QuorumSettings(
+                QuorumOptions.voting(2),
+                true,
+                true,
+                Duration.ofSeconds(2),
+                true,
+                null,
+                null,
+                new HostStates(List.of()));
         try (QuorumDevice quorum = SimulatedChild.quorum(settings, drives)) {
             drives.forEach(it -> it.drive.set(Fault.HUNG));
             var verification = new FutureTask<>(() -> quorum.verify(false, null, (_, _) -> {}));
@@ -120,7 +137,15 @@ class QuorumDriveFaultTest {
     void the_late_write_of_a_hung_child_does_not_undo_a_newer_one() throws IOException {
         List<SimulatedChild> drives = drives();
         SimulatedChild hung = drives.getFirst();
-        var settings = new QuorumSettings(QuorumOptions.voting(2), true, true, Duration.ofSeconds(2), true, null, null);
+        var settings = new QuorumSettings(
+                QuorumOptions.voting(2),
+                true,
+                true,
+                Duration.ofSeconds(2),
+                true,
+                null,
+                null,
+                new HostStates(List.of()));
         try (QuorumDevice quorum = SimulatedChild.quorum(settings, drives)) {
             write(quorum, 0, 1);
             hung.drive.set(Fault.HUNG);
@@ -145,8 +170,15 @@ class QuorumDriveFaultTest {
             throws IOException {
         List<SimulatedChild> drives = drives();
         SimulatedChild hung = drives.getFirst();
-        var settings =
-                new QuorumSettings(QuorumOptions.voting(2), true, resyncs, Duration.ofSeconds(2), true, null, null);
+        var settings = new QuorumSettings(
+                QuorumOptions.voting(2),
+                true,
+                resyncs,
+                Duration.ofSeconds(2),
+                true,
+                null,
+                null,
+                new HostStates(List.of()));
         try (QuorumDevice quorum = SimulatedChild.quorum(settings, drives)) {
             for (int count = 1; count <= 2; count++) {
                 quorum.write(0, ByteBuffer.allocate(4096).put(0, (byte) count), WriteFlag.NONE);

@@ -11,6 +11,7 @@ import dev.lockstep.block.file.ImageSite;
 import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.WriteOnlyCapable;
+import dev.lockstep.block.quorum.state.ChecksumArea;
 import dev.lockstep.block.quorum.state.LocalSite;
 import dev.lockstep.block.quorum.vote.ChildSource;
 import dev.lockstep.block.quorum.vote.OpenChild;
@@ -118,7 +119,7 @@ final class SimulatedChild implements ChildSource, Abortable {
         @Override
         public Report inspect(boolean syncs) throws IOException {
             return kind == Kind.DEVICE
-                    ? new Report(FileVersion.UNKNOWN, name(), false)
+                    ? new Report(FileVersion.UNKNOWN, name(), Set.of())
                     : LocalSite.of(path).inspect(false);
         }
 
@@ -132,6 +133,11 @@ final class SimulatedChild implements ChildSource, Abortable {
             onLock.run();
             hasState = true;
             return state.open();
+        }
+
+        @Override
+        public BlockDevice checksumsOf(BlockDevice open) {
+            return new ChecksumArea(new Gate(open));
         }
 
         @Override

@@ -2,7 +2,7 @@ package dev.lockstep.image.switches;
 
 import dev.lockstep.block.file.ImageIdentity;
 import dev.lockstep.block.file.SideFiles;
-import dev.lockstep.image.StateDirectories;
+import dev.lockstep.block.file.StateDirectories;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;

@@ -91,7 +91,7 @@ final class ClientRequest implements Pending {
 
     /// Whether a command writes its payload, to the disk or to a quorum's state file.
     static boolean isWrite(int command) {
-        return command == NbdProtocol.CMD_WRITE || command == SiteCommand.WRITE.code();
+        return command == NbdProtocol.CMD_WRITE || SiteCommand.hasPayload(command);
     }
 
     /// Whether its reply fills its buffer.

@@ -1,5 +1,7 @@
 package dev.lockstep.nbd.client;
 
+import static dev.lockstep.nbd.SiteCommand.SECTOR_BYTES;
+
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
@@ -16,6 +18,7 @@ import java.nio.ByteBuffer;
 import java.security.SecureRandom;
 import java.time.Duration;
 import java.util.Set;
+import java.util.concurrent.atomic.AtomicLong;
 import org.jspecify.annotations.Nullable;
 
 /// The site of an exported image, on one connection. Its requests are never repeated. Thread-safe.
@@ -24,6 +27,9 @@ record RemoteSite(Connections connections, NbdConnection connection) implements 
     private static final Duration CLOSE_TIMEOUT = Duration.ofSeconds(2);
 
     private static final Duration HEARTBEAT_INTERVAL = Duration.ofSeconds(1);
+
+    /// How long after a heartbeat was sent the file is certainly still this writer's. The server waits three seconds.
+    private static final Duration LEASE = Duration.ofMillis(2500);
 
     @Override
     public Report inspect(boolean syncs) throws BlockException {
@@ -70,10 +76,12 @@ record RemoteSite(Connections connections, NbdConnection connection) implements 
     private void sendHeartbeats(StateFile file) {
         try {
             while (true) {
-                Thread.sleep(HEARTBEAT_INTERVAL);
+                long sent = System.nanoTime();
                 connection
                         .startSite(SiteCommand.READ, 0, file.base, ByteBuffer.allocate(1))
                         .await();
+                file.leaseEndNanos.set(sent + LEASE.toNanos());
+                Thread.sleep(HEARTBEAT_INTERVAL);
             }
         } catch (BlockException | InterruptedException _) {
             // The quorum notices that at its next request.
@@ -86,7 +94,14 @@ record RemoteSite(Connections connections, NbdConnection connection) implements 
         if (size > StateLayout.FILE_BYTES_MAX) {
             throw new BlockException(Kind.IO, "%s: the server reports a file of %d bytes".formatted(this, size));
         }
-        return number == 0 ? null : new StateFile(this, (long) number << Integer.SIZE, size, readOnly);
+        return number == 0
+                ? null
+                : new StateFile(this, (long) number << Integer.SIZE, size, readOnly, new AtomicLong(System.nanoTime()));
+    }
+
+    @Override
+    public BlockDevice checksumsOf(BlockDevice state) {
+        return new Checksums((StateFile) state);
     }
 
     @Override
@@ -117,10 +132,51 @@ record RemoteSite(Connections connections, NbdConnection connection) implements 
         return "%s (%s)".formatted(connection.description(), LocalSite.SUFFIX);
     }
 
+    /// The checksums in an open state file.
+    private record Checksums(StateFile file) implements BlockDevice {
+        @Override
+        public String description() {
+            return file.description();
+        }
+
+        @Override
+        public long size() {
+            return StateLayout.CHECKSUM_BYTES_MAX;
+        }
+
+        @Override
+        public void read(long offset, ByteBuffer target) throws BlockException {
+            file.transfer(SiteCommand.READ_CHECKSUMS, 0, offset, SECTOR_BYTES, target);
+        }
+
+        @Override
+        public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
+            file.transfer(SiteCommand.WRITE_CHECKSUMS, 0, offset, SECTOR_BYTES, source);
+        }
+
+        @Override
+        public void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
+            ByteBuffer payload = ByteBuffer.allocate(Long.BYTES).putLong(0, length);
+            file.transfer(SiteCommand.ZERO_CHECKSUMS, 0, offset, SECTOR_BYTES, payload);
+        }
+
+        @Override
+        public void flush() throws BlockException {
+            file.flush();
+        }
+    }
+
     /// An open state file.
     ///
     /// @param base the file's number, as it stands in the offset of a request
-    private record StateFile(RemoteSite site, long base, long size, boolean readOnly) implements BlockDevice {
+    /// @param leaseEndNanos a value of [System#nanoTime]
+    private record StateFile(RemoteSite site, long base, long size, boolean readOnly, AtomicLong leaseEndNanos)
+            implements BlockDevice, Lease {
+        @Override
+        public boolean isHeld() {
+            return leaseEndNanos.get() - System.nanoTime() > 0;
+        }
+
         @Override
         public String description() {
             return site.toString();
@@ -133,18 +189,22 @@ record RemoteSite(Connections connections, NbdConnection connection) implements 
 
         @Override
         public void read(long offset, ByteBuffer target) throws BlockException {
-            transfer(SiteCommand.READ, 0, offset, target);
+            transfer(SiteCommand.READ, 0, offset, 1, target);
         }
 
         @Override
         public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
-            transfer(SiteCommand.WRITE, flags.contains(WriteFlag.FUA) ? NbdProtocol.CMD_FLAG_FUA : 0, offset, source);
+            transfer(
+                    SiteCommand.WRITE, flags.contains(WriteFlag.FUA) ? NbdProtocol.CMD_FLAG_FUA : 0, offset, 1, source);
         }
 
-        private void transfer(SiteCommand command, int flags, long offset, ByteBuffer bytes) throws BlockException {
+        /// @param unit the bytes that the command's positions count
+        private void transfer(SiteCommand command, int flags, long offset, int unit, ByteBuffer bytes)
+                throws BlockException {
             for (long at = offset; bytes.hasRemaining(); ) {
                 int step = Math.min(bytes.remaining(), SiteCommand.PAYLOAD_BYTES_MAX);
-                site.await(site.connection.startSite(command, flags, base + at, bytes.slice(bytes.position(), step)));
+                site.await(site.connection.startSite(
+                        command, flags, base + at / unit, bytes.slice(bytes.position(), step)));
                 bytes.position(bytes.position() + step);
                 at += step;
             }

@@ -12,6 +12,7 @@ import dev.lockstep.block.intent.WriteIntentFile;
 import dev.lockstep.block.quorum.ChildStatus.State;
 import dev.lockstep.block.quorum.HistoryChild.Kind;
 import dev.lockstep.block.quorum.HistoryLayout.Shape;
+import dev.lockstep.block.quorum.state.HostStates;
 import dev.lockstep.block.quorum.vote.ChildSource;
 import java.io.IOException;
 import java.nio.ByteBuffer;
@@ -152,7 +153,8 @@ final class HistoryRig implements AutoCloseable {
                 ioTimeout,
                 true,
                 layout.namesState() ? directory.resolve("state") : null,
-                null);
+                null,
+                new HostStates(List.of()));
         try {
             List<ChildSource> sources =
                     children.stream().map(HistoryChild::source).toList();

@@ -5,10 +5,13 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.drive.SimulatedDrive.Fault;
 import dev.lockstep.block.file.FileVersion;
 import dev.lockstep.block.file.ImageSite;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.quorum.state.ChecksumArea;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.file.NoSuchFileException;
 import java.time.Duration;
+import java.util.Set;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
@@ -34,7 +37,10 @@ record HistorySite(String name, Supplier<@Nullable HistoryStorage> found) implem
         var version = storage.isDevice
                 ? new FileVersion("device " + storage.identity, "")
                 : new FileVersion("file " + storage.identity, "time " + storage.modified);
-        return new Report(version, "image " + storage.identity, !storage.isDevice);
+        return new Report(
+                version,
+                "image " + storage.identity,
+                storage.isDevice ? Set.of() : Set.of(Trait.STATE, Trait.CHECKSUMS));
     }
 
     @Override
@@ -59,6 +65,11 @@ record HistorySite(String name, Supplier<@Nullable HistoryStorage> found) implem
     @Override
     public Duration writerTimeout() {
         return Duration.ZERO;
+    }
+
+    @Override
+    public BlockDevice checksumsOf(BlockDevice open) {
+        return new ChecksumArea(new Gate(open));
     }
 
     @Override

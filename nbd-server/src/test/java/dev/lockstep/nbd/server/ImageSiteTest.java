@@ -376,7 +376,7 @@ class ImageSiteTest {
         Path device = Files.createDirectory(directory.resolve("device"));
         local = LocalSite.served(device, it -> it);
         ImageSite site = site(connect(options(export)));
-        assertFalse(site.inspect(true).holdsState());
+        assertFalse(site.inspect(true).has(ImageSite.Trait.STATE));
         assertNull(site.readState());
         assertThrows(BlockException.class, () -> site.openState(BYTES));
     }

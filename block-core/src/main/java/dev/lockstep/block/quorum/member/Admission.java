@@ -15,15 +15,13 @@ public enum Admission {
     /// Storage that may be overwritten.
     REPLACEMENT(Outcome.FILL, _ -> false),
     SECOND_WRITER(Outcome.REJECT, it -> it.history == History.TAKEN_OVER),
-    OTHER_QUORUM(Outcome.REJECT, it -> it.history == History.OTHER_QUORUM && it.hasData()),
     DIVERGED(Outcome.REJECT, it -> it.history == History.DIVERGED && it.hasData()),
-    OTHER_SIZE(Outcome.REJECT, it -> !it.fits),
+    FOREIGN(Outcome.REJECT, it -> it.history == History.RETIRED || it.isOfOtherQuorum() || !it.fits),
     UNCHANGED(Outcome.RESUME, it -> it.link == Link.UNCHANGED && it.history != History.OLDER),
     BLANK(Outcome.FILL, it -> it.likeness == Likeness.BLANK),
     OLDER(Outcome.FILL, it -> it.history == History.OLDER || (it.history == History.OLDER_STATE && it.isAlike())),
     IDENTIFIED(Outcome.RESUME, it -> it.link == Link.IDENTIFIED),
-    NAMED(Outcome.RESUME, it -> it.link == Link.NAMED && it.isAlike()),
-    FIRST_START(Outcome.RESUME, it -> it.link == Link.UNRECORDED && it.isAlike()),
+    SIMILAR(Outcome.RESUME, it -> (it.link == Link.NAMED || it.link == Link.UNRECORDED) && it.isAlike()),
     COPIED_SET(Outcome.RESUME, it -> it.isSetChanged && it.link != Link.NONE && it.isAlike()),
     /// Reported as [#BLANK].
     EMPTY(Outcome.FILL, it -> it.likeness == Likeness.EMPTY),
@@ -40,7 +38,7 @@ public enum Admission {
         REJECT,
         /// It has missed everything.
         FILL,
-        /// It has no vote until it has been compared, and what another program has written may be the data to keep.
+        /// It has no vote until it has been compared.
         COMPARE
     }
 
@@ -78,6 +76,8 @@ public enum Admission {
         DIVERGED,
         /// Another process has opened the quorum since this one has.
         TAKEN_OVER,
+        /// The image has been replaced by the recorded one.
+        RETIRED,
         OTHER_QUORUM
     }
 
@@ -99,8 +99,12 @@ public enum Admission {
     /// @param fits whether the image's size is acceptable
     /// @param isSetChanged whether the quorum is starting, and its open children are all changed or all blank
     record Evidence(Link link, History history, boolean fits, Likeness likeness, boolean isSetChanged) {
-        private boolean hasData() {
+        boolean hasData() {
             return likeness != Likeness.BLANK && likeness != Likeness.EMPTY;
+        }
+
+        private boolean isOfOtherQuorum() {
+            return history == History.OTHER_QUORUM && hasData();
         }
 
         private boolean isAlike() {

@@ -5,10 +5,12 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.FileCalls;
+import dev.lockstep.block.file.BriefCalls;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.FileVersion;
 import dev.lockstep.block.file.ImageSite;
 import dev.lockstep.block.file.ImageSite.Report;
+import dev.lockstep.block.file.ImageSite.Trait;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.quorum.state.ChildImage;
 import dev.lockstep.block.quorum.state.Participant;
@@ -59,8 +61,8 @@ public record Arrival(
             Arrival arrival = open(io, child, mayHang);
             found[children.indexOf(child)] = arrival;
             if (arrival.failure == null) {
-                needed.decrementAndGet();
-            } else if (FileErrors.isLockConflict(arrival.failure)) {
+                needed.addAndGet(child.isMember() ? -1 : 0);
+            } else if (FileErrors.isLockConflict(arrival.failure) && child.isMember()) {
                 throw arrival.failure;
             } else if (mayHang && arrival.failure.kind() == Kind.TIMEOUT) {
                 return;
@@ -71,6 +73,7 @@ public record Arrival(
             AbandonableCalls.overlapIfSlow(children, io.settings.ioTimeout(), opener.apply(true));
         }
         while (needed.get() > 0) {
+            waiting.removeIf(it -> !it.isMember());
             Optional<Voter> next = waiting.stream().filter(it -> !it.isHung()).findFirst();
             if (waiting.size() < needed.get()) {
                 throw Stream.of(found)
@@ -132,6 +135,19 @@ public record Arrival(
         }
     }
 
+    /// Returns the identities of those of some unopened children that are on this host, and respond.
+    static List<FileVersion> inspectFiles(ChildIo io, List<Voter> children) {
+        Queue<FileVersion> found = new ConcurrentLinkedQueue<>();
+        for (Voter child : children) {
+            // A file that hangs costs its time-out when it is opened.
+            boolean _ = BriefCalls.test(
+                    child,
+                    io.settings.ioTimeout().dividedBy(10),
+                    () -> found.add(inspectFile(child).version()));
+        }
+        return found.stream().filter(it -> !it.identity().isEmpty()).toList();
+    }
+
     /// Whether a local child's file is still found under its name. The call may hang.
     public static boolean isInPlace(Voter voter) {
         Report found = inspectFile(voter);
@@ -147,6 +163,12 @@ public record Arrival(
         voter.isPinned = !voter.isWriteOnly() && voter.source.pinExport(io, voter, report.version());
         voter.site = site;
         voter.handle = report.handle();
+        voter.isEncrypted = voter.source.isEncrypted() || report.has(Trait.ENCRYPTED);
+        StateCopy copy =
+                io.settings.keepsState() && report.has(Trait.STATE) ? new StateCopy(site, voter.toString()) : null;
+        if (copy != null) {
+            copy.holdsChecksums = report.has(Trait.CHECKSUMS) && !voter.isEncrypted;
+        }
         Gate gate = voter.gate();
         Gate encrypted = voter.source.encryptedFile();
         return new Arrival(
@@ -157,7 +179,7 @@ public record Arrival(
                 encrypted != null
                         && ExtentLimit.firstData(encrypted, encrypted.size() - gate.size()) == encrypted.size(),
                 reconnections,
-                io.settings.keepsState() && report.holdsState() ? new StateCopy(site, voter.toString()) : null,
+                copy,
                 StateCopy.Contents.NONE);
     }
 

@@ -14,6 +14,7 @@ import dev.lockstep.block.quorum.vote.ChildIo;
 import dev.lockstep.block.quorum.vote.Ledger;
 import dev.lockstep.block.quorum.vote.Voter;
 import java.util.Set;
+import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
 /// An open child that awaits its [Admission], and the evidence for it.
@@ -59,22 +60,49 @@ record Candidate(Arrival arrival, @Nullable Admission declared, Evidence evidenc
     private static History history(ChildIo io, Arrival arrival, Link link, StateRecord record) {
         Voter voter = arrival.voter();
         StateRecord own = arrival.state().record();
-        if (own == null) {
+        if (link == Link.NONE && voter.former.stream().anyMatch(arrival.image()::isSame)) {
+            return History.RETIRED;
+        } else if (own == null) {
             return History.CONSISTENT;
         }
         boolean isRecorded = voter.image.version().hasIdentityOf(arrival.image().version());
         boolean isSameQuorum = own.quorum().equals(record.quorum());
+        boolean isMajority = io.settings.isMajorityOf(io.ledger.voterCount());
+        boolean isIncluded = record.supersedes(own, isMajority) || record.hasSeen(arrival.state());
         if (!isSameQuorum && !isRecorded) {
-            return History.OTHER_QUORUM;
-        } else if (io.store.isStarted() && StateRecord.starts(own.sequence()) > StateRecord.starts(record.sequence())) {
+            return isMajority && isLeftBehind(io, arrival, own) ? History.OLDER : History.OTHER_QUORUM;
+        } else if (isFromLaterStart(io, own) && (isMajority || !isIncluded || !hasMemberWithState(io))) {
             return History.TAKEN_OVER;
-        } else if (!record.supersedes(
-                own, io.settings.isMajorityOf(io.ledger.voters().size()))) {
+        } else if (!isIncluded) {
             return History.DIVERGED;
         } else if (link != Link.NONE && (!isSameQuorum || own.sequence() >= voter.stored)) {
             return History.CONSISTENT;
         }
         return isRecorded || arrival.isDescribedByItsState() ? History.OLDER : History.OLDER_STATE;
+    }
+
+    private static boolean isFromLaterStart(ChildIo io, StateRecord own) {
+        return io.store.isStarted()
+                && StateRecord.starts(own.sequence())
+                        > StateRecord.starts(io.store.last().sequence());
+    }
+
+    /// Whether the server has kept a child with a state file. Any other server has then run without that child, so
+    /// its history shows whether it has written.
+    private static boolean hasMemberWithState(ChildIo io) {
+        return io.ledger.voters().stream().anyMatch(it -> it.isAttached && it.copy != null && it.isInTouch());
+    }
+
+    /// Whether the quorum has begun a new state without this child, which had the only one.
+    private static boolean isLeftBehind(ChildIo io, Arrival arrival, StateRecord own) {
+        return !arrival.voter().wasAdmitted
+                && arrival.isDescribedByItsState()
+                && io.ledger.voters().stream().anyMatch(it -> it.isAttached && it.copy == null && own.lists(it.image));
+    }
+
+    /// Whether the child's state file is the one for which the record lists the valid checksums.
+    boolean hasRecordedState() {
+        return evidence.history() == History.CONSISTENT && arrival.state().self() == voter().id;
     }
 
     /// The surplus of a file that another program may have written is not compared, and must not be overwritten.
@@ -119,7 +147,7 @@ record Candidate(Arrival arrival, @Nullable Admission declared, Evidence evidenc
     /// again.
     ContentCheck.Subject subject(Ledger ledger) {
         boolean isOther = ledger.isExcluded(arrival.image()) && !voter().image.isSame(arrival.image());
-        RangeSet explained = isOther ? ledger.unsettled(0, ledger.size()) : ledger.explained(voter());
+        Supplier<RangeSet> explained = () -> isOther ? ledger.unsettled(0, ledger.size()) : ledger.explained(voter());
         boolean isKnown = Set.of(Link.UNCHANGED, Link.IDENTIFIED, Link.TOUCHED).contains(evidence.link());
         return new ContentCheck.Subject(voter(), trust(), explained, arrival.isUnwritten(), isKnown);
     }
@@ -129,19 +157,25 @@ record Candidate(Arrival arrival, @Nullable Admission declared, Evidence evidenc
         return evidence.history() == History.CONSISTENT ? evidence.link() : Link.NONE;
     }
 
+    private String disproof(long diskBytes) {
+        if (evidence.history() == History.RETIRED) {
+            return "has been replaced by " + voter().image.place();
+        } else if (evidence.history() == History.OTHER_QUORUM) {
+            return "belongs to another quorum, as %s shows".formatted(arrival.copy());
+        }
+        return evidence.link() == Link.TOUCHED
+                ? "was extended from %d to %d bytes by another program".formatted(diskBytes, arrival.size())
+                : "has %d bytes instead of %d, so the children differ in size".formatted(arrival.size(), diskBytes);
+    }
+
     /// Returns why a rejected child is rejected.
     ///
     /// @param differences see [ContentCheck#differences]
     String objection(long diskBytes, RangeSet differences) {
         return switch (admission()) {
             case SECOND_WRITER -> "has been taken over by another server of this quorum";
-            case OTHER_QUORUM -> "belongs to another quorum, as %s shows".formatted(arrival.copy());
             case DIVERGED -> "may have writes that the other children lack";
-            case OTHER_SIZE ->
-                evidence.link() == Link.TOUCHED
-                        ? "was extended from %d to %d bytes by another program".formatted(diskBytes, arrival.size())
-                        : "has %d bytes instead of %d, so the children differ in size"
-                                .formatted(arrival.size(), diskBytes);
+            case FOREIGN -> disproof(diskBytes);
             default ->
                 differences.isEmpty()
                         ? "has none of the quorum's data, and may be another disk"

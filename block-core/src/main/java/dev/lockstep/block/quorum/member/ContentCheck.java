@@ -11,6 +11,7 @@ import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.RangeSet;
 import dev.lockstep.block.RangeSet.Run;
 import dev.lockstep.block.Zeroes;
+import dev.lockstep.block.checksum.ChecksumFile;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.quorum.member.Admission.Likeness;
 import dev.lockstep.block.quorum.member.Admission.Link;
@@ -26,11 +27,12 @@ import java.util.Objects;
 import java.util.Queue;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ConcurrentLinkedQueue;
+import java.util.function.Supplier;
 import java.util.stream.LongStream;
 import java.util.stream.Stream;
 
-/// Compares up to 4 MiB of some children: both ends, the first data, recent writes and an even spread. No write may be
-/// in flight.
+/// Compares up to 4 MiB of some children: both ends, the first data, recent writes and an even spread. It reads
+/// without a lock, so a slow child delays no client. The caller then stops the writes, and calls [#excuseWrites].
 final class ContentCheck {
     private static final int END_BYTES = 512 << 10;
     private static final int RECENT_BYTES = 16 << 10;
@@ -43,7 +45,15 @@ final class ContentCheck {
 
     /// @param sums for each sector in which the child can be compared, its offset and a checksum that is 0 for zeroes
     /// @param isBlank whether it shows only zeroes, also where it cannot be compared
-    private record Sample(Link trust, Map<Long, Long> sums, boolean isBlank) {}
+    /// @param blocks for each block in which it can be compared, its offset and its checksum as the table has it
+    private record Sample(Link trust, Map<Long, Long> sums, Map<Long, Integer> blocks, boolean isBlank) {}
+
+    /// In how many blocks with data a child has the checksum of the table, and in how many it has another.
+    private record Score(long matching, long differing) {
+        boolean isDescribed() {
+            return matching > 0 && differing <= matching;
+        }
+    }
 
     /// An open child to be read.
     ///
@@ -51,18 +61,22 @@ final class ContentCheck {
     /// @param explained where it is not compared
     /// @param isUnwritten whether it has no data although it does not read as zeroes
     /// @param isKnown whether it is recognised without its data
-    record Subject(Voter voter, Link trust, RangeSet explained, boolean isUnwritten, boolean isKnown) {}
+    record Subject(Voter voter, Link trust, Supplier<RangeSet> explained, boolean isUnwritten, boolean isKnown) {}
 
     /// Why a child could not be read.
     final Map<Voter, BlockException> failures = new ConcurrentHashMap<>();
 
     private final Map<Voter, Sample> samples = new ConcurrentHashMap<>();
     private volatile boolean hasPartitionTable;
+    private final ChildIo io;
+    private final List<Subject> subjects;
     private final Duration timeout;
     private final long size;
 
     /// Reads some children.
     ContentCheck(ChildIo io, List<Subject> subjects) throws BlockException {
+        this.io = io;
+        this.subjects = subjects;
         timeout = io.settings.ioTimeout();
         size = io.ledger.size();
         Queue<Long> firstData = new ConcurrentLinkedQueue<>();
@@ -100,7 +114,9 @@ final class ContentCheck {
     /// identify fails unless it shows some.
     private Sample read(Subject subject, List<Run> runs) throws BlockException {
         Gate gate = subject.voter.gate();
+        RangeSet explained = subject.explained.get();
         Map<Long, Long> sums = new HashMap<>();
+        Map<Long, Integer> blocks = new HashMap<>();
         boolean isBlank = true;
         BlockException error = null;
         for (Run run : subject.isUnwritten ? List.<Run>of() : runs) {
@@ -117,15 +133,20 @@ final class ContentCheck {
                     continue;
                 }
                 if (at == 0 && data.mismatch(US_ASCII.encode(INCOMPLETE)) == INCOMPLETE.length()) {
-                    return new Sample(subject.trust, Map.of(), true);
+                    return new Sample(subject.trust, sums, blocks, true);
                 }
                 if (at == 0 && data.limit() >= SECTOR_BYTES && data.getShort(SECTOR_BYTES - 2) == MBR_SIGNATURE) {
                     hasPartitionTable = true;
                 }
                 isBlank &= Zeroes.fill(data);
+                for (int index = 0; index < data.limit(); index += PAGE_BYTES) {
+                    if (!explained.intersects(at + index, at + index + PAGE_BYTES)) {
+                        blocks.put(at + index, ChecksumFile.checksum(data, index));
+                    }
+                }
                 for (int index = 0; index < data.limit(); index += SECTOR_BYTES) {
                     ByteBuffer sector = data.slice(index, Math.min(SECTOR_BYTES, data.limit() - index));
-                    if (!subject.explained.intersects(at + index, at + index + sector.limit())) {
+                    if (!explained.intersects(at + index, at + index + sector.limit())) {
                         long sum = Zeroes.fill(sector) ? 0 : Integer.toUnsignedLong(Digests.crc32c(sector)) + 1;
                         sums.put(at + index, sum);
                     }
@@ -135,7 +156,42 @@ final class ContentCheck {
         if (error != null && isBlank && !subject.isKnown) {
             throw error;
         }
-        return new Sample(subject.trust, sums, isBlank && error == null);
+        return new Sample(subject.trust, sums, blocks, isBlank && error == null);
+    }
+
+    /// Leaves out what a child has missed while it was read. No write may be in flight.
+    void excuseWrites() {
+        for (Subject subject : subjects) {
+            RangeSet explained = subject.explained.get();
+            samplesOf(List.of(subject.voter)).forEach(sample -> {
+                sample.sums.keySet().removeIf(it -> explained.intersects(it, it + SECTOR_BYTES));
+                sample.blocks.keySet().removeIf(it -> explained.intersects(it, it + PAGE_BYTES));
+            });
+        }
+    }
+
+    private Score score(Sample sample) {
+        long matching = 0;
+        long differing = 0;
+        for (Map.Entry<Long, Integer> block : sample.blocks.entrySet()) {
+            int[] expected =
+                    io.checksums.expected(block.getKey(), (int) Math.min(PAGE_BYTES, size - block.getKey()), true);
+            if (expected != null && expected[0] != block.getValue()) {
+                differing++;
+            } else if (expected != null && expected[0] != 0) {
+                matching++;
+            }
+        }
+        return new Score(matching, differing);
+    }
+
+    /// Whether the checksums are those of another disk: they describe none of some children, and more than one block of
+    /// rot would explain.
+    boolean contradictsChecksums(List<Voter> children) {
+        List<Score> scores = samplesOf(children).map(this::score).toList();
+        return !scores.isEmpty()
+                && scores.stream().noneMatch(Score::isDescribed)
+                && scores.stream().allMatch(it -> it.differing > 1);
     }
 
     /// Returns how a child compares with its [#references]; `SIMILAR` if it was not read.
@@ -158,9 +214,11 @@ final class ContentCheck {
                 .filter(it -> it.getValue() != 0 && votes(others, it.getKey()).contains(it.getValue()))
                 .count();
         long differing = Math.ceilDiv(differences(voter, others).count(), SECTOR_BYTES);
-        return differing > matching
-                ? Likeness.DIFFERENT
-                : differing == 0 && matching > 0 ? Likeness.EQUAL : Likeness.SIMILAR;
+        if (differing > matching) {
+            // The others may be the ones with rot.
+            return score(own).isDescribed() ? Likeness.SIMILAR : Likeness.DIFFERENT;
+        }
+        return differing == 0 && matching > 0 ? Likeness.EQUAL : Likeness.SIMILAR;
     }
 
     /// Returns the children against which one is checked.

@@ -18,6 +18,8 @@ import java.util.ArrayList;
 import java.util.Comparator;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
+import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Predicate;
@@ -43,13 +45,13 @@ final class Enrolment {
     }
 
     /// Decides on children while the quorum runs.
-    void admit(List<Candidate> candidates) throws BlockException {
-        ContentCheck check = check(candidates, false);
+    void admit(List<Candidate> candidates, ContentCheck check) throws BlockException {
+        check.excuseWrites();
         List<Candidate> checked = withFindings(candidates, check, _ -> false);
         carryOut(checked, check);
         // A successor may be using the children without a state, which cannot show that.
         long kept = ledger.voters().stream()
-                .filter(it -> it.isAttached && it.copy != null)
+                .filter(it -> it.isAttached && it.isMember() && it.copy != null)
                 .count();
         if (decisions.containsValue(Admission.SECOND_WRITER) && kept < io.settings.threshold()) {
             for (Voter voter : ledger.voters()) {
@@ -61,7 +63,8 @@ final class Enrolment {
         commit(checked);
     }
 
-    /// Reads some children and the members, unless the stored state decides on all of those children.
+    /// Reads some children and the members, unless the stored state decides on all of those children. Requests may be
+    /// in flight.
     ///
     /// @param isForced whether to read them even then
     ContentCheck check(List<Candidate> candidates, boolean isForced) throws BlockException {
@@ -73,7 +76,8 @@ final class Enrolment {
         if (isNeeded && io.isRedundant() && !io.settings.blkverify()) {
             ledger.working().stream()
                     .filter(it -> !it.hasReconnected())
-                    .forEach(it -> subjects.add(new Subject(it, Link.UNCHANGED, ledger.explained(it), false, true)));
+                    .forEach(it ->
+                            subjects.add(new Subject(it, Link.UNCHANGED, () -> ledger.explained(it), false, true)));
             plain.forEach(it -> subjects.add(it.subject(ledger)));
         }
         return new ContentCheck(io, subjects);
@@ -99,6 +103,14 @@ final class Enrolment {
         // A child keeps the ranges that only it has, so those that lose theirs come first.
         Comparator<Candidate> order =
                 Comparator.comparing(Candidate::outcome).thenComparing(Candidate::keepsUniqueRanges);
+        // Another program may have used a majority of changed children as the quorum, so only a vote can decide.
+        long changed = candidates.stream()
+                .filter(it -> it.outcome() == Outcome.COMPARE && it.evidence().link() != Link.NONE)
+                .count();
+        boolean isSetChanged = changed >= io.settings.threshold() && changed > ledger.voterCount() / 2;
+        if (isSetChanged || candidates.stream().anyMatch(it -> it.admission() == Admission.COPIED_SET)) {
+            ledger.checks.uncheckAll();
+        }
         for (Candidate child : candidates.stream().sorted(order).toList()) {
             Voter voter = child.voter();
             boolean isNews = decisions.put(voter, child.admission()) != child.admission();
@@ -106,7 +118,7 @@ final class Enrolment {
                 case RESUME -> {}
                 case REJECT -> reject(child, check.differences(voter, check.references(voter)), isNews);
                 case FILL -> ledger.discardContents(voter);
-                case COMPARE -> ledger.distrust(voter, child.keepsUniqueRanges());
+                case COMPARE -> distrust(child, isSetChanged && child.evidence().link() != Link.NONE);
             }
             if (child.outcome() != Outcome.REJECT) {
                 String text = "quorum child %s is admitted by the rule '%s'".formatted(voter, child.admission());
@@ -115,20 +127,39 @@ final class Enrolment {
                 } else {
                     ChildIo.LOG.warn("{}, and has no vote until it is in sync", text);
                 }
-                attach(child.arrival());
+                attach(child);
             }
         }
         for (Voter voter : ledger.voters()) {
             if (!voter.wasAdmitted && ledger.query(() -> voter.excused == null)) {
-                ledger.distrust(voter, false);
+                ledger.distrust(voter, new RangeSet());
             }
         }
-        List<Voter> members = new ArrayList<>(ledger.voters());
-        members.removeIf(it -> !it.isAttached);
-        candidates.stream().filter(it -> it.outcome() != Outcome.RESUME).forEach(it -> members.remove(it.voter()));
+        hasNews.set(true);
+        io.onFault.run();
+    }
+
+    /// Has a child compared whose image was touched, copied or renamed.
+    ///
+    /// @param keepsVote whether it is one of a changed majority
+    private void distrust(Candidate child, boolean keepsVote) {
+        Voter voter = child.voter();
+        RangeSet disk = RangeSet.of(0, ledger.size());
+        RangeSet kept = child.keepsUniqueRanges() ? ledger.lackedBy(it -> !it.equals(voter), disk) : new RangeSet();
+        if (keepsVote || (io.settings.threshold() == 1 && voter.wasAdmitted)) {
+            // It may have been the quorum on its own, so it is overwritten only where a checksum shows it to be wrong.
+            RangeSet unproven = disk.without(ledger.checks.checkedRanges(0, ledger.size()));
+            ledger.checks.uncheck(unproven);
+            kept.addAll(unproven);
+        }
+        ledger.distrust(voter, kept);
+    }
+
+    /// Records the differences that the check at a start has found between the children that have resumed.
+    void noteDamage(List<Candidate> candidates, ContentCheck check) {
+        List<Voter> members = childrenWith(candidates, Set.of(Outcome.RESUME));
         // A changed child has no vote, but a member that agrees with it is not suspect.
-        List<Voter> witnesses = new ArrayList<>(members);
-        candidates.stream().filter(it -> it.outcome() == Outcome.COMPARE).forEach(it -> witnesses.add(it.voter()));
+        List<Voter> witnesses = childrenWith(candidates, Set.of(Outcome.RESUME, Outcome.COMPARE));
         for (Voter voter : members) {
             RangeSet found = check.differences(voter, members).within(check.differences(voter, witnesses));
             ledger.update(() -> found.without(voter.missed)
@@ -136,8 +167,13 @@ final class Enrolment {
                     .runs()
                     .forEach(run -> ledger.setDamaged(voter, run.first(), run.end(), true)));
         }
-        hasNews.set(true);
-        io.onFault.run();
+    }
+
+    private static List<Voter> childrenWith(List<Candidate> candidates, Set<Outcome> outcomes) {
+        return candidates.stream()
+                .filter(it -> outcomes.contains(it.outcome()) && !it.voter().isWriteOnly())
+                .map(Candidate::voter)
+                .toList();
     }
 
     /// Closes a child that does not belong here, so that its owner can use it.
@@ -170,7 +206,8 @@ final class Enrolment {
         }
     }
 
-    private void attach(Arrival arrival) {
+    private void attach(Candidate child) {
+        Arrival arrival = child.arrival();
         Voter voter = arrival.voter();
         if (!voter.isWriteOnly()) {
             RangeSet unsettled = ledger.unsettled(0, ledger.size());
@@ -180,25 +217,39 @@ final class Enrolment {
             if (!lost.isEmpty()) {
                 ledger.outdate(voter, lost);
             }
-            ledger.miss(voter, interruptedWrites(arrival).without(unsettled));
+            RangeSet interrupted = interruptedWrites(arrival);
+            ledger.miss(voter, interrupted.without(unsettled));
+            boolean hasChecksums = child.hasRecordedState() && io.checksums.isEnabled();
+            ledger.checks.outdate(
+                    voter.checksums, hasChecksums ? interrupted.without(unsettled) : RangeSet.of(0, ledger.size()));
             ledger.admit(voter, arrival.image());
             boolean hasRecord = arrival.state().record() != null;
-            store.setCopy(voter, hasRecord || (io.isRedundant() && store.named == null) ? arrival.copy() : null);
+            store.setCopy(voter, hasRecord || store.givesCopyTo(voter) ? arrival.copy() : null);
         }
         voter.attach(arrival.reconnections());
     }
 
-    /// Returns where a child was being written when an earlier run lost it. Only its own state file may show that.
+    /// Returns where a child may have a version that no client has been promised. Only its own state file shows that.
     private RangeSet interruptedWrites(Arrival arrival) {
         StateRecord own = arrival.state().record();
-        long starts = StateRecord.starts(store.last().sequence());
-        if (own == null || !own.inUse() || StateRecord.starts(own.sequence()) == starts) {
-            return new RangeSet();
+        RangeSet ranges = new RangeSet();
+        if (own == null) {
+            return ranges;
         }
-        RangeSet marked = arrival.state().marked();
-        RangeSet ranges = marked == null ? RangeSet.of(0, ledger.size()) : marked.within(0, ledger.size());
-        ranges.addAll(own.unsettled().within(0, ledger.size()));
-        return ranges;
+        long starts = StateRecord.starts(own.sequence());
+        // A start of a minority can settle the ranges of a crash differently, under the same number as another.
+        boolean hasRunAlone = !io.settings.isMajorityOf(ledger.voterCount())
+                && arrival.voter().stored != 0
+                && starts > StateRecord.starts(arrival.voter().stored);
+        if (hasRunAlone) {
+            own.children().forEach(it -> ranges.addAll(it.missed()));
+        }
+        if (own.inUse()
+                && (hasRunAlone || starts != StateRecord.starts(store.last().sequence()))) {
+            ranges.addAll(Objects.requireNonNullElse(arrival.state().marked(), RangeSet.of(0, ledger.size())));
+            ranges.addAll(own.unsettled());
+        }
+        return ranges.within(0, ledger.size());
     }
 
     /// Stores the decisions, and then grows the admitted children that are too short.

@@ -9,7 +9,6 @@ import dev.lockstep.block.file.FileVersion;
 import dev.lockstep.block.file.ImageSite;
 import dev.lockstep.block.quorum.member.Admission.Link;
 import dev.lockstep.block.quorum.state.ChildImage;
-import dev.lockstep.block.quorum.state.StateCopy;
 import dev.lockstep.block.quorum.state.StateRecord;
 import dev.lockstep.block.quorum.vote.ChildIo;
 import dev.lockstep.block.quorum.vote.ChildSource;
@@ -21,12 +20,14 @@ import java.util.List;
 import java.util.Objects;
 import java.util.concurrent.Semaphore;
 import java.util.function.Predicate;
-import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// Opens, adds, removes and closes the children of a quorum. Thread-safe.
 public final class Membership {
     public static final int CHILDREN_MAX = 32;
+
+    /// How many of the children that have had its place the record lists for each.
+    private static final int FORMER_MAX = 4;
 
     private final ChildIo io;
     private final Ledger ledger;
@@ -36,6 +37,12 @@ public final class Membership {
     private final Semaphore changing = new Semaphore(1);
 
     private final Enrolment enrolment;
+
+    /// Why a child that has reconnected by itself is offline, until its check gives it another cause or none.
+    private final BlockException unchecked = new BlockException(Kind.GONE, "it has reconnected, and is being checked");
+
+    /// Admits one check of such children at a time.
+    private final Semaphore checking = new Semaphore(1);
 
     /// A device that a mirror job has filled from this quorum.
     public volatile @Nullable BlockDevice mirrored;
@@ -49,16 +56,16 @@ public final class Membership {
 
     /// Opens the children and the state. The caller closes them after a failure.
     public void open(List<ChildSource> sources) throws BlockException {
-        List<Voter> children = sources.stream().map(Voter::new).toList();
-        checkCount(children.size());
+        checkCount(sources.size());
+        Lineup lineup = new Lineup(io, sources);
+        List<Voter> children = lineup.children();
         ledger.setChildren(children);
         List<Arrival> arrivals = Arrival.openAll(io, children);
         checkNames(children);
         checkDistinct(children, Voter::isRemote);
         // Only now is it known which children are write-only.
         ledger.setChildren(children);
-        new Startup(io, enrolment).run(arrivals);
-        store.warnOfSurplus();
+        new Startup(io, enrolment, lineup).run(arrivals);
     }
 
     /// Returns the rule that has last decided on a child, or null if it has not been open.
@@ -80,20 +87,13 @@ public final class Membership {
                         .toList(),
                 Voter::isRemote);
         StateRecord own = arrival.state().record();
-        if (own != null
-                && store.last().sequence() == 0
-                && io.settings.isMajorityOf(ledger.voters().size())
-                && ledger.voters().stream().anyMatch(it -> it.isAttached && own.lists(it.image))) {
-            // The quorum has started without its only state, which has now returned.
-            store.resume(own, own.sequence(), false);
-        }
         boolean isVouched = voter.wasAdmitted && (voter.source.isOwned() || (!io.isRedundant() && own == null));
         return Candidate.of(io, arrival, isVouched ? Link.IDENTIFIED : Candidate.link(ledger, arrival), store.last());
     }
 
     /// Opens a child again, unless another change is in progress. A failure leaves it offline.
     public void reconnect(Voter voter) {
-        if (!changing.tryAcquire()) {
+        if (unchecked.equals(voter.offline) || !changing.tryAcquire()) {
             return;
         }
         try {
@@ -108,10 +108,7 @@ public final class Membership {
             if (voter.isAttached || voter.isHung() || !ledger.all().contains(voter)) {
                 return;
             }
-            Arrival arrival = Arrival.open(io, voter, true).requireOpen();
-            try (var _ = io.lockAll()) {
-                enrolment.admit(List.of(candidate(arrival)));
-            }
+            admit(List.of(candidate(Arrival.open(io, voter, true).requireOpen())));
         } catch (BlockException e) {
             voter.detach(e);
         } finally {
@@ -119,14 +116,27 @@ public final class Membership {
         }
     }
 
+    /// Checks some children while requests continue, and stops those only to carry out the decisions.
+    private void admit(List<Candidate> candidates) throws BlockException {
+        ContentCheck check = enrolment.check(candidates, false);
+        try (var _ = io.lockAll()) {
+            enrolment.admit(
+                    candidates.stream()
+                            .filter(it -> ledger.all().contains(it.voter()))
+                            .toList(),
+                    check);
+        }
+    }
+
     /// Adds a child, which has no vote until it has been compared with the others.
     ///
-    /// @param replaced the child after which it is inserted to be overwritten, or null to append it
+    /// @param replaced the child whose place it takes once it has been filled, or null to append it as a member
     public Voter add(ChildSource source, @Nullable Voter replaced) throws BlockException {
         if (io.settings.blkverify()) {
             throw new BlockException(Kind.INVALID, "Cannot add a child to a quorum in blkverify mode");
         }
         Voter voter = new Voter(source);
+        voter.replaces = replaced;
         changing.acquireUninterruptibly();
         try {
             Arrival arrival = Arrival.open(io, voter, replaced != null).requireOpen();
@@ -136,23 +146,19 @@ public final class Membership {
             checkCount(more.size());
             checkNames(more);
             try (var _ = io.lockAll()) {
-                StateCopy previous = replaced == null ? null : replaced.copy;
                 try {
-                    if (replaced != null && previous != null && !previous.isOnline() && hasOnlyState(replaced)) {
-                        // The only state must not keep its failed drive from being replaced.
-                        store.setCopy(replaced, null);
-                    }
                     ledger.setChildren(more);
-                    boolean needsStates = ledger.voters().size() == 2 && store.named == null && io.settings.writes();
+                    boolean needsStates = ledger.voters().size() == 2 && io.settings.writes();
                     for (Voter other : before) {
-                        if (needsStates && other.isAttached && other.copy == null) {
+                        if (needsStates && other.isAttached && other.copy == null && store.givesCopyTo(other)) {
                             store.setCopy(other, Arrival.reexamine(io, other).copy());
                             store.start();
                         }
                     }
                     boolean isGiven = replaced != null || (source.isOwned() && arrival.size() == ledger.size());
                     Candidate child = candidate(arrival);
-                    enrolment.admit(List.of(isGiven ? child.as(Admission.REPLACEMENT) : child));
+                    List<Candidate> added = List.of(isGiven ? child.as(Admission.REPLACEMENT) : child);
+                    enrolment.admit(added, enrolment.check(added, false));
                     // QEMU accepts a child with other data, which then stays offline here.
                     BlockException obstacle = voter.offline;
                     if (obstacle != null && !voter.isAttached && admission(voter) != Admission.STRANGER) {
@@ -161,7 +167,6 @@ public final class Membership {
                 } catch (BlockException e) {
                     forget(voter, e);
                     ledger.setChildren(before);
-                    Stream.ofNullable(replaced).forEach(it -> it.copy = previous);
                     throw e;
                 }
             }
@@ -178,49 +183,75 @@ public final class Membership {
     public void remove(Voter voter, boolean keepsPlace) throws BlockException {
         changing.acquireUninterruptibly();
         try (var _ = io.lockAll()) {
-            List<Voter> before = ledger.all();
-            if (!keepsPlace && before.size() <= io.settings.threshold()) {
+            if (!keepsPlace && voter.isMember() && ledger.members().size() <= io.settings.threshold()) {
                 throw new BlockException(
                         Kind.INVALID,
                         "The number of children cannot be lower than the vote threshold %d"
                                 .formatted(io.settings.threshold()));
             }
-            if (!voter.isWriteOnly() && before.size() > 1 && ledger.voters().size() == 1) {
-                throw io.invalid("cannot remove %s: the other children are write-only replicas. Check the child's name"
-                        .formatted(voter));
-            }
-            long unique = uniqueRanges(voter).count();
-            if (unique > 0) {
+            if (ledger.all().stream().anyMatch(it -> voter.equals(it.replaces))) {
                 throw io.invalid(
-                        ("cannot remove %s: no other child is up to date in %d bytes. Run `lockstep quorum verify --repair` while it is online. "
-                                        + "If it is lost, add `--prefer CHILD` to accept that child's older data")
-                                .formatted(voter, unique));
+                        "cannot remove %s while it is being replaced; remove the new child first".formatted(voter));
             }
-            if (!voter.isWriteOnly()) {
-                // Its own state file must show that it has left, in case it is named again.
-                ledger.discardContents(voter);
-                if (before.stream().noneMatch(it -> !it.equals(voter) && it.image.isSame(voter.image))) {
-                    ledger.exclude(voter.image);
-                }
-                // If it has the only state file, that may be why it is removed.
-                if (hasOnlyState(voter)) {
-                    store.refresh();
-                } else {
-                    store.storeMarks();
-                }
-            }
-            forget(voter, io.invalid(voter + " has been removed"));
-            ledger.setChildren(before.stream()
-                    .filter(it -> keepsPlace || !it.equals(voter))
-                    .toList());
-            store.warnOfSurplus();
+            takeOut(voter, keepsPlace, () -> {});
         } finally {
             changing.release();
         }
     }
 
-    private boolean hasOnlyState(Voter voter) {
-        return store.copies().stream().allMatch(it -> it.equals(voter.copy));
+    /// Makes the new child of a replacement a member, and takes out the old one. The caller closes that.
+    public void swap(Voter old, Voter next) throws BlockException {
+        changing.acquireUninterruptibly();
+        try (var _ = io.lockAll()) {
+            List<ChildImage> former = new ArrayList<>(old.former);
+            former.add(new ChildImage(
+                    Voter.placeOf(old.source), old.image.version().withoutTime()));
+            former.removeIf(it -> it.place().equals(Voter.placeOf(next.source)));
+            if (former.size() > FORMER_MAX) {
+                // A start command that was never edited has the first.
+                former.remove(1);
+            }
+            takeOut(old, false, () -> {
+                next.former = List.copyOf(former);
+                next.replaces = null;
+            });
+        } finally {
+            changing.release();
+        }
+    }
+
+    /// @param change is stored in the same record as the removal
+    private void takeOut(Voter voter, boolean keepsPlace, Runnable change) throws BlockException {
+        List<Voter> before = ledger.all();
+        if (!voter.isWriteOnly() && before.size() > 1 && ledger.voters().size() == 1) {
+            throw io.invalid("cannot remove %s: the other children are write-only replicas. Check the child's name"
+                    .formatted(voter));
+        }
+        long unique = uniqueRanges(voter).count();
+        if (unique > 0) {
+            throw io.invalid(
+                    ("cannot remove %s: no other child is up to date in %d bytes. Run `lockstep quorum verify --repair` while it is online. "
+                                    + "If it is lost, add `--prefer CHILD` to accept that child's older data")
+                            .formatted(voter, unique));
+        }
+        if (!voter.isWriteOnly()) {
+            ledger.update(() -> {
+                // Its own state file must show that it has left, in case it is named again.
+                ledger.discardContents(voter);
+                ledger.diverge();
+                if (before.stream().noneMatch(it -> !it.equals(voter) && it.image.isSame(voter.image))) {
+                    ledger.exclude(voter.image);
+                }
+                change.run();
+            });
+            store.refresh();
+        }
+        forget(voter, io.invalid(voter + " has been removed"));
+        ledger.setChildren(
+                before.stream().filter(it -> keepsPlace || !it.equals(voter)).toList());
+        ledger.mark(() -> {});
+        store.refresh();
+        store.linkServerFile();
     }
 
     private void forget(Voter voter, BlockException cause) {
@@ -236,9 +267,11 @@ public final class Membership {
                 : ledger.heldOnlyBy(voter, RangeSet.of(0, ledger.size()));
     }
 
-    /// Follows the children that a job has redirected, and checks those that have reconnected.
-    /// The caller holds no range lock.
-    public void followChildren() throws BlockException {
+    /// Follows the children that a job has redirected, and sets those aside that have reconnected. If a request needs
+    /// one of those, it checks them first. The caller holds no range lock.
+    ///
+    /// @return whether a child still awaits its check
+    public boolean followChildren() throws BlockException {
         for (Voter voter : ledger.all()) {
             if (voter.isRedirected()
                     || (mirrored != null && voter.gate().device().equals(mirrored))) {
@@ -247,22 +280,55 @@ public final class Membership {
                 }
             } else if (voter.hasReconnected()) {
                 try (var _ = io.lockAll()) {
-                    List<Candidate> candidates = new ArrayList<>();
-                    for (Voter each : ledger.voters()) {
-                        try {
-                            if (each.hasReconnected()) {
-                                ledger.flushes.reopen(each);
-                                candidates.add(candidate(Arrival.reexamine(io, each)));
-                            }
-                        } catch (BlockException e) {
-                            each.detach(e);
-                        }
-                    }
-                    if (!candidates.isEmpty()) {
-                        enrolment.admit(candidates);
+                    if (voter.hasReconnected()) {
+                        ledger.flushes.reopen(voter);
+                        voter.detach(unchecked);
                     }
                 }
             }
+        }
+        if (hasReturned() && !canServe()) {
+            admitReturned();
+        }
+        return hasReturned();
+    }
+
+    private boolean hasReturned() {
+        for (Voter voter : ledger.all()) {
+            if (unchecked.equals(voter.offline)) {
+                return true;
+            }
+        }
+        return false;
+    }
+
+    /// Whether the children that work can complete any request.
+    private boolean canServe() {
+        List<Voter> working = ledger.working().stream().filter(Voter::isInTouch).toList();
+        return io.reachThreshold(working)
+                && ledger.missedBy(it -> it.isMember() && working.contains(it), RangeSet.of(0, ledger.size()))
+                        .isEmpty();
+    }
+
+    /// Checks and admits the children that have reconnected. The caller holds no range lock.
+    public void admitReturned() throws BlockException {
+        checking.acquireUninterruptibly();
+        List<Voter> children =
+                ledger.all().stream().filter(it -> unchecked.equals(it.offline)).toList();
+        try {
+            List<Candidate> candidates = new ArrayList<>();
+            for (Voter voter : children) {
+                try {
+                    candidates.add(candidate(Arrival.reexamine(io, voter)));
+                } catch (BlockException e) {
+                    voter.detach(e);
+                }
+            }
+            if (!candidates.isEmpty()) {
+                admit(candidates);
+            }
+        } finally {
+            checking.release();
         }
     }
 
@@ -281,7 +347,7 @@ public final class Membership {
             ledger.mark(() -> ledger.admit(voter, target.image()));
             store.storeMarks();
             store.setCopy(voter, null);
-            store.setCopy(voter, io.isRedundant() && store.named == null ? target.copy() : null);
+            store.setCopy(voter, store.givesCopyTo(voter) ? target.copy() : null);
             store.start();
         }
         store.storeMarks();
@@ -314,6 +380,7 @@ public final class Membership {
             store.storeStop();
         }
         store.close();
+        io.checksums.close();
         remote.forEach(voter -> attempts.make(voter.source::close));
         attempts.finish();
     }

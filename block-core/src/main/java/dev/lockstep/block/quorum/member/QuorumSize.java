@@ -8,7 +8,6 @@ import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Resizable;
 import dev.lockstep.block.quorum.state.Ballot;
-import dev.lockstep.block.quorum.state.StateCopy;
 import dev.lockstep.block.quorum.vote.ChildIo;
 import dev.lockstep.block.quorum.vote.FaultListener.Operation;
 import dev.lockstep.block.quorum.vote.Voter;
@@ -42,12 +41,8 @@ public record QuorumSize(ChildIo io, AtomicBoolean hasKeptSurplus) {
     }
 
     public boolean growsWithStaleData() {
-        return hasKeptSurplus.get() || io.ledger.all().stream().anyMatch(this::keepsSurplus);
-    }
-
-    /// Whether a growth keeps a child's data beyond the disk. A run without the state may have written it.
-    private boolean keepsSurplus(Voter voter) {
-        return io.store.isOptional() ? isFixed(voter) : voter.gate().growsWithStaleData();
+        return hasKeptSurplus.get()
+                || io.ledger.all().stream().anyMatch(it -> it.gate().growsWithStaleData());
     }
 
     /// Whether a child is a block device or an export. It may be larger than the disk, and its surplus has any content.
@@ -62,6 +57,8 @@ public record QuorumSize(ChildIo io, AtomicBoolean hasKeptSurplus) {
         if (io.ledger.voters().stream().anyMatch(QuorumSize::isFixed)) {
             io.ledger.unsettle(RangeSet.of(before, bytes));
             io.onFault.run();
+        } else if (bytes > before) {
+            io.checksums.record(before, bytes, null);
         }
     }
 
@@ -71,12 +68,9 @@ public record QuorumSize(ChildIo io, AtomicBoolean hasKeptSurplus) {
             long before = io.ledger.size();
             List<Voter> online =
                     io.ledger.all().stream().filter(Voter::isOnline).toList();
-            // A state that returns would undo the change.
-            boolean isStateAbsent =
-                    io.store.isOptional() && io.store.copies().stream().noneMatch(StateCopy::isOnline);
             if (bytes < before) {
                 checkShrinkable();
-            } else if (online.size() < io.settings.threshold() || isStateAbsent) {
+            } else if (!io.reachThreshold(online)) {
                 throw io.invalid(OFFLINE);
             }
             List<Voter> affected = online.stream()
@@ -85,6 +79,7 @@ public record QuorumSize(ChildIo io, AtomicBoolean hasKeptSurplus) {
                     .toList();
             // Fails for a child that cannot have the size, before any data is cut off.
             resizeAll(affected, Math.max(before, bytes), before);
+            online.forEach(it -> it.length = isFixed(it) ? it.gate().size() : bytes);
             io.ledger.mark(bytes < before ? () -> setSize(bytes) : () -> grown(online, bytes));
             io.store.storeMarks();
             if (bytes < before) {
@@ -121,7 +116,7 @@ public record QuorumSize(ChildIo io, AtomicBoolean hasKeptSurplus) {
         }
     }
 
-    /// Grows for an image format. As with a write, the threshold must succeed.
+    /// Grows for an image format. As with a write, the threshold must succeed, and the next flush stores the size.
     public void grow(long bytes) throws BlockException {
         long least = io.ledger.size();
         try (var _ = io.locks.exclusive(least, Long.MAX_VALUE - least)) {
@@ -133,14 +128,14 @@ public record QuorumSize(ChildIo io, AtomicBoolean hasKeptSurplus) {
             Ballot<Voter> ballot = io.hold(
                     io.ledger.all(), io.settings.threshold(), Operation.WRITE, before, bytes - before, (_, voter) -> {
                         Gate gate = voter.gate();
-                        if (gate.size() > before && !keepsSurplus(voter)) {
+                        if (gate.size() > before && !gate.growsWithStaleData()) {
                             gate.zero(before, Math.min(gate.size(), bytes) - before, WriteFlag.UNMAP);
                         }
                         gate.grow(bytes);
                     });
             List<Voter> grown = ballot.succeeded();
             grown.forEach(it -> it.length = it.gate().size());
-            if (grown.size() < io.settings.threshold() || grown.stream().allMatch(Voter::isWriteOnly)) {
+            if (!io.reachThreshold(grown) || grown.stream().noneMatch(Voter::counts)) {
                 throw io.failure(ballot);
             }
             io.ledger.update(() -> grown(grown, bytes));

@@ -5,6 +5,8 @@ import dev.lockstep.block.RangeSet;
 import dev.lockstep.block.quorum.member.Admission.Link;
 import dev.lockstep.block.quorum.state.ChildImage;
 import dev.lockstep.block.quorum.state.StateCopy;
+import dev.lockstep.block.quorum.state.StateExtension;
+import dev.lockstep.block.quorum.state.StateExtension.Succession;
 import dev.lockstep.block.quorum.state.StateRecord;
 import dev.lockstep.block.quorum.vote.ChildIo;
 import dev.lockstep.block.quorum.vote.Ledger;
@@ -23,7 +25,14 @@ import org.jspecify.annotations.Nullable;
 final class Recovery {
     private final ChildIo io;
     private final Ledger ledger;
+    private final Lineup lineup;
+
+    /// The members that are not write-only.
     private final List<Arrival> arrivals;
+
+    /// The new child of an interrupted replacement, if any.
+    private final List<Arrival> successors;
+
     private final List<Arrival> open;
     private final List<StateCopy.Contents> files = new ArrayList<>();
 
@@ -39,10 +48,12 @@ final class Recovery {
     /// Whether all children have new names or identities, while the named state has stayed with them.
     private boolean isRenamed;
 
-    /// @param arrivals the children that are not write-only
-    Recovery(ChildIo io, List<Arrival> arrivals) throws BlockException {
+    /// @param found the children that are not write-only
+    Recovery(ChildIo io, Lineup lineup, List<Arrival> found) throws BlockException {
         this.io = io;
-        this.arrivals = arrivals;
+        this.lineup = lineup;
+        arrivals = found.stream().filter(it -> it.voter().isMember()).toList();
+        successors = found.stream().filter(it -> !it.voter().isMember()).toList();
         ledger = io.ledger;
         open = arrivals.stream().filter(Arrival::isOpen).toList();
         String name = io.settings.preferred();
@@ -53,7 +64,8 @@ final class Recovery {
         arrivals.forEach(it -> files.add(it.state()));
         StateCopy named = io.store.named;
         if (named != null) {
-            files.add(Arrival.readState(io, named));
+            files.add(lineup.contents);
+            io.store.server.id = lineup.contents.self() == 0 ? io.store.server.id : lineup.contents.self();
             StateRecord record = files.getLast().record();
             if (record != null
                     && name == null
@@ -65,7 +77,36 @@ final class Recovery {
                                         + "images, keep the one that is up to date with `lockstep quorum verify --repair --prefer CHILD`")
                                 .formatted(named, record.children()));
             }
+        } else if (lineup.file != null && lineup.copy != null && isOfThisQuorum(lineup.contents.record())) {
+            io.store.server.adopt(lineup.file, lineup.copy);
+            io.store.server.id = lineup.contents.self();
+            // If all children have a state, they may have been restored together, and this one would condemn them.
+            if (arrivals.stream().anyMatch(it -> it.state().record() == null)) {
+                files.add(lineup.contents);
+            }
         }
+    }
+
+    /// Whether the record in the server's file describes these children, and not earlier ones with their names.
+    private boolean isOfThisQuorum(@Nullable StateRecord record) {
+        if (record == null || listed(record) == 0) {
+            return false;
+        }
+        List<UUID> quorums = files.stream()
+                .flatMap(it -> Stream.ofNullable(it.record()))
+                .map(StateRecord::quorum)
+                .toList();
+        if (!quorums.isEmpty()) {
+            return quorums.contains(record.quorum());
+        }
+        // Exports without an identity show only their lengths. A record without missed writes is no loss.
+        return record.children().stream()
+                .anyMatch(entry -> !entry.missed().isEmpty()
+                        || open.stream().anyMatch(it -> entry.image().isSame(it.image()) && it.size() == entry.length())
+                        || open.stream()
+                                .anyMatch(it -> entry.image()
+                                        .version()
+                                        .hasIdentityOf(it.image().version())));
     }
 
     /// Whether an image has the place or the time of a recorded one, or has its name and is nearer to the state file.
@@ -102,7 +143,7 @@ final class Recovery {
 
     /// Gives each child the image and the ranges that are recorded for it, and sets the size.
     ///
-    /// @return whether a majority may have been written without the state
+    /// @return whether another host may have written a majority without a trace in the states that were found
     boolean run() throws BlockException {
         List<StateRecord> records = files.stream()
                 .flatMap(it -> Stream.ofNullable(it.record()))
@@ -111,6 +152,7 @@ final class Recovery {
         if (records.isEmpty()) {
             checkFirstStart();
             ledger.setSize(commonSize());
+            ledger.checks.load(StateExtension.NONE, ledger.size());
             return false;
         }
         StateRecord record = choose(records);
@@ -131,6 +173,7 @@ final class Recovery {
             ledger.setSize(preferred.size());
             arrivals.stream().filter(it -> !it.equals(preferred)).forEach(it -> ledger.miss(it.voter(), added));
         }
+        ledger.checks.load(record.extension(), record.size());
         io.store.resume(record, records.getFirst().sequence(), isComplete && listed(record) == 0);
         ledger.unsettle(record.unsettled());
         if (open.stream().anyMatch(it -> QuorumSize.isFixed(it.voter()))) {
@@ -139,7 +182,12 @@ final class Recovery {
         if (record.inUse()) {
             recoverFromCrash(record, known);
         }
-        return mayBeStale();
+        warnIfMinorityIsUnseen(record);
+        long stateless =
+                arrivals.stream().filter(it -> it.state().record() == null).count();
+        return io.store.named == null
+                && io.settings.isMajorityOf(arrivals.size())
+                && stateless >= io.settings.threshold();
     }
 
     /// A missing child cannot be compared, so only the operator can tell a first start from a wrong `state`.
@@ -166,25 +214,26 @@ final class Recovery {
         }
     }
 
-    /// Finds out whether a majority could have stored a newer record in files that are all unreachable.
-    private boolean mayBeStale() {
-        List<Arrival> stateless = arrivals.stream().filter(Arrival::lacksState).toList();
-        if (io.settings.isMajorityOf(arrivals.size())) {
-            return stateless.size() >= io.store.requiredCopies(io.store.copies().size());
-        }
+    /// Warns if children that reach the threshold on their own may have a newer state that is out of reach.
+    private void warnIfMinorityIsUnseen(StateRecord record) {
+        StateRecord servers = io.store.server.copy == null ? null : lineup.contents.record();
+        // The server's file has seen every run on this host.
+        boolean hasThirdRecord = servers != null && servers.baseline().equals(record.baseline());
         // An image with its recorded time has no newer writes.
-        List<Voter> unseen = stateless.stream()
-                .filter(it -> !it.isOpen() || link(it) != Link.UNCHANGED)
+        List<Voter> unseen = arrivals.stream()
+                .filter(it -> it.lacksState() && (!it.isOpen() || link(it) != Link.UNCHANGED))
                 .map(Arrival::voter)
+                .filter(it -> !hasThirdRecord || it.source.file() == null)
                 .toList();
-        if (unseen.size() >= io.settings.threshold() && io.store.named == null) {
+        if (unseen.size() >= io.settings.threshold()
+                && !io.settings.isMajorityOf(arrivals.size())
+                && io.store.named == null) {
             unseen.forEach(it -> it.mayBeAhead = true);
             ChildIo.LOG.warn(
                     "{} may serve old data: the state beside {} is missing, and only it would show newer writes there",
                     io.description(),
                     unseen);
         }
-        return false;
     }
 
     private long listed(StateRecord record) {
@@ -206,7 +255,7 @@ final class Recovery {
         boolean areRelated = quorums.size() == 1 || most == 0 || most > open.size() / 2;
         for (StateRecord record : areRelated ? rivals : List.<StateRecord>of()) {
             boolean isMajority = quorums.size() == 1 && io.settings.isMajorityOf(arrivals.size());
-            if (rivals.stream().allMatch(it -> record.supersedes(it, isMajority))) {
+            if (rivals.stream().allMatch(it -> record.supersedes(it, isMajority) || hasSeen(record, it))) {
                 return record;
             }
         }
@@ -230,22 +279,48 @@ final class Recovery {
                         .formatted(ledger.voters()));
     }
 
+    private boolean hasSeen(StateRecord record, StateRecord other) {
+        return files.stream().anyMatch(it -> other.equals(it.record()) && record.hasSeen(it));
+    }
+
     /// Gives each child the entry that resembles it most. Their order decides if nothing else does.
     private void assignEntries(StateRecord record) {
         record Match(Arrival child, StateRecord.Entry entry) {}
         List<Match> matches = new ArrayList<>();
-        arrivals.forEach(child -> record.children().forEach(entry -> matches.add(new Match(child, entry))));
-        matches.sort(Comparator.comparingInt(it -> -resemblance(it.child, it.entry)));
+        for (Arrival child :
+                Stream.concat(arrivals.stream(), successors.stream()).toList()) {
+            for (StateRecord.Entry entry : record.children()) {
+                Succession origin = record.extension().successionOf(entry.id());
+                boolean isBeingFilled = origin != null && origin.replaces() != 0;
+                // Only members take an entry by their order.
+                if ((child.voter().isMember() && !isBeingFilled) || resemblance(child, entry) > 1) {
+                    matches.add(new Match(child, entry));
+                }
+            }
+        }
+        matches.sort(Comparator.comparingInt(
+                it -> -2 * resemblance(it.child, it.entry) - (hasLeft(record, it.entry) ? 0 : 1)));
         while (!matches.isEmpty()) {
             Match best = matches.getFirst();
             matches.removeIf(it -> it.child.equals(best.child) || it.entry.equals(best.entry));
             best.child.voter().load(best.entry);
-            best.child.voter().copy = best.entry.hasCopy() && io.store.named == null ? best.child.copy() : null;
+            Succession origin = record.extension().successionOf(best.entry.id());
+            best.child.voter().former = origin == null ? List.of() : origin.former();
+            best.child.voter().copy = best.entry.hasCopy()
+                            && (io.store.named == null
+                                    || best.child.voter().source.file() == null)
+                    ? best.child.copy()
+                    : null;
         }
-        if (record.children().size() > arrivals.size()) {
+        if (record.memberCount() > arrivals.size()) {
             // The children that are left out miss all writes from now on.
-            ledger.mark(() -> {});
+            ledger.diverge();
         }
+    }
+
+    /// Whether an entry is that of a child whose removal a crash has interrupted.
+    private static boolean hasLeft(StateRecord record, StateRecord.Entry entry) {
+        return record.excluded().contains(entry.image().digest());
     }
 
     /// Each kind of evidence outweighs all that follow it.
@@ -259,24 +334,48 @@ final class Recovery {
                 + (recorded.hasFileNameOf(found) ? 1 : 0);
     }
 
-    /// Block devices and exports may exceed the size that most children have.
+    /// Returns the size at a first start. Blank children have no say, and block devices and exports may be larger.
     private long commonSize() throws BlockException {
+        boolean areBlank = open.stream().allMatch(Arrival::isBlank);
+        List<Arrival> sized =
+                open.stream().filter(it -> areBlank || !it.isBlank()).toList();
         long first = ledger.all().getFirst().gate().size();
-        long least = open.stream().mapToLong(Arrival::size).min().orElse(first);
-        long larger = open.stream().filter(it -> it.size() > least).count();
-        if (open.stream().anyMatch(it -> it.exceeds(least)) || larger > (arrivals.size() - 1) / 2) {
-            throw io.invalid("the children differ in size: %s; replace a truncated child with a copy of an intact one"
-                    .formatted(open.stream()
-                            .map(it -> it.voter().gate().description() + " has " + it.size() + " bytes")
-                            .collect(Collectors.joining(", "))));
+        long least = sized.stream().mapToLong(Arrival::size).min().orElse(first);
+        if (sized.stream().anyMatch(it -> it.exceeds(least))
+                || open.stream().anyMatch(it -> it.size() < least && QuorumSize.isFixed(it.voter()))) {
+            throw unequalSizes();
         }
         return least;
     }
 
-    /// After a crash, the record and each file may or may not show the latest growth.
+    /// Fails at a first start if half of the children have data and are larger, so that the smallest may be truncated.
+    void checkLargerChildren(List<Candidate> found) throws BlockException {
+        long larger = found.stream()
+                .filter(it -> it.arrival().size() > ledger.size()
+                        && !it.arrival().isBlank()
+                        && it.evidence().hasData())
+                .count();
+        if (chosen == null && larger > (arrivals.size() - 1) / 2) {
+            throw unequalSizes();
+        }
+    }
+
+    private BlockException unequalSizes() {
+        return io.invalid(
+                "the children differ in size: %s. Check their names, and enlarge any that is blank and too small"
+                        .formatted(open.stream()
+                                .map(it -> it.voter().gate().description() + " has " + it.size() + " bytes")
+                                .collect(Collectors.joining(", "))));
+    }
+
+    /// Returns the recorded size, unless another program has resized all children, or a crash has interrupted a growth.
     private long size(StateRecord record, List<Arrival> known) {
-        if (open.size() == arrivals.size()
-                && open.stream().map(Arrival::size).distinct().count() == 1
+        boolean areEqual = open.size() == arrivals.size()
+                && open.stream().map(Arrival::size).distinct().count() == 1;
+        boolean haveSurplus = open.stream().allMatch(it -> QuorumSize.isFixed(it.voter()))
+                && open.stream().anyMatch(it -> it.size() == it.voter().length || link(it) == Link.NONE);
+        if (areEqual
+                && !haveSurplus
                 && (known.size() == open.size() || open.getFirst().size() > record.size())) {
             return open.getFirst().size();
         }

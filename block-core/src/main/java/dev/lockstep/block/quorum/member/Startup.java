@@ -5,64 +5,69 @@ import dev.lockstep.block.RangeSet;
 import dev.lockstep.block.quorum.member.Admission.Likeness;
 import dev.lockstep.block.quorum.member.Admission.Link;
 import dev.lockstep.block.quorum.member.Admission.Outcome;
+import dev.lockstep.block.quorum.state.StateCopy;
 import dev.lockstep.block.quorum.state.StateRecord;
 import dev.lockstep.block.quorum.vote.ChildIo;
 import dev.lockstep.block.quorum.vote.FaultListener.Operation;
+import dev.lockstep.block.quorum.vote.Ledger;
 import dev.lockstep.block.quorum.vote.Voter;
 import java.util.ArrayList;
 import java.util.List;
-import java.util.function.Predicate;
 import java.util.stream.Stream;
 
 /// Admits the children of a quorum that is being opened. It writes nothing unless enough of them can be admitted.
-record Startup(ChildIo io, Enrolment enrolment) {
+record Startup(ChildIo io, Enrolment enrolment, Lineup lineup) {
     private static final String PREFER = "`lockstep quorum verify --repair --prefer CHILD`";
 
     void run(List<Arrival> arrivals) throws BlockException {
         Recovery recovery = new Recovery(
-                io, arrivals.stream().filter(it -> !it.voter().isWriteOnly()).toList());
+                io,
+                lineup,
+                arrivals.stream().filter(it -> !it.voter().isWriteOnly()).toList());
         boolean mayBeBypassed = recovery.run();
         List<Candidate> open = arrivals.stream()
                 .filter(Arrival::isOpen)
                 .map(it -> Candidate.of(io, it, recovery.link(it), recovery.record()))
                 .toList();
+        openChecksums(open, recovery.record());
         ContentCheck check = enrolment.check(open, mayBeBypassed);
         // If no child has any data, a touched one has lost nothing that another could restore.
         boolean isSetChanged = recovery.intact().isEmpty() || arrivals.stream().allMatch(Arrival::isBlank);
         // A blank child beside a missing one may have been wiped.
         List<Candidate> found = enrolment.withFindings(
                 open, check, it -> isSetChanged && (it != Likeness.EMPTY || open.size() == arrivals.size()));
-        Predicate<Candidate> isDoubted = it -> mayBeBypassed && isInDoubt(it, recovery.record(), check);
-        boolean lacksState = mayBeBypassed && arrivals.stream().anyMatch(Arrival::lacksState);
-        List<Voter> lost = lacksState || found.stream().anyMatch(isDoubted) ? lostChildren(arrivals, found) : List.of();
-        List<Candidate> candidates = withPreference(found, recovery, recovery.isSplitBrain || !lost.isEmpty());
+        recovery.checkLargerChildren(found);
+        List<Voter> awaited = awaitedChildren(found);
+        List<Candidate> candidates = withPreference(found, recovery, recovery.isSplitBrain || !awaited.isEmpty());
         boolean hasSource = hasSource(candidates);
+        if (check.contradictsChecksums(found.stream()
+                .filter(Candidate::keepsUniqueRanges)
+                .map(Candidate::voter)
+                .toList())) {
+            io.ledger.checks.uncheckAll();
+        }
         enrolment.carryOut(candidates, check);
+        enrolment.noteDamage(candidates, check);
         checkEnoughChildren();
         if (!hasSource) {
             throw withoutSource(recovery.record());
-        } else if (!lost.isEmpty() && !enrolment.decisions.containsValue(Admission.PREFERRED)) {
-            throw io.invalid("cannot open: the state may be outdated, and the children that would show that are missing"
-                    + " or replaced: " + lost + ". Bring one back. Otherwise copy the images, because " + PREFER
-                    + " overwrites all others. Prefer the child with the state file, unless the quorum has run without"
-                    + " that child");
+        } else if (!awaited.isEmpty() && !enrolment.decisions.containsValue(Admission.PREFERRED)) {
+            throw io.invalid("cannot open: the children that are present are outdated, and only " + awaited
+                    + " have the latest writes. Bring one back. To give those writes up instead, run " + PREFER);
         }
         for (Candidate child : candidates) {
-            if (child.admission() == Admission.PREFERRED) {
-                io.ledger.voters().forEach(io.ledger::discardContents);
-                io.ledger.mark(child.voter().missed::clear);
-            } else if (child.admission() == Admission.COPIED_SET) {
-                // Another program may have written the set without the absent children.
-                io.ledger.voters().stream().filter(it -> !it.isAttached).forEach(it -> io.ledger.distrust(it, true));
-            } else if (isDoubted.test(child)) {
-                ChildIo.LOG.warn("quorum child {} is compared, as the others may have run without it", child.voter());
-                io.ledger.miss(child.voter(), RangeSet.of(0, io.ledger.size()));
-            }
+            adjustLedger(child, mayBeBypassed && recovery.record().inUse());
+        }
+        if (mayBeBypassed) {
+            io.ledger.checks.doubtAll();
         }
         enrolment.commit(candidates);
         // A state file may have failed to open.
         checkEnoughChildren();
         checkStatelessFill();
+        if (io.settings.writes() && arrivals.stream().allMatch(Arrival::isBlank)) {
+            io.checksums.record(0, io.ledger.size(), null);
+        }
         for (Voter child : io.ledger.all()) {
             BlockException failure = child.offline;
             if (failure != null && !child.isForeign) {
@@ -71,32 +76,59 @@ record Startup(ChildIo io, Enrolment enrolment) {
         }
     }
 
-    /// Whether a child's state may have ended before the quorum did, no vote would find its old data, or the check has.
-    private boolean isInDoubt(Candidate child, StateRecord record, ContentCheck check) {
-        return child.outcome() == Outcome.RESUME
-                && child.arrival().state().record() != null
-                && (record.inUse()
-                        || !io.settings.votes()
-                        || !check.differences(child.voter(), io.ledger.voters()).isEmpty());
+    /// Opens the copies of the checksums that the record describes, so that the check of the children can use them.
+    private void openChecksums(List<Candidate> open, StateRecord record) {
+        List<StateCopy> copies = new ArrayList<>();
+        StateCopy servers = io.store.server.copy;
+        if (servers != null && record.extension().stale().containsKey(io.store.server.id)) {
+            servers.holdsChecksums = true;
+            copies.add(servers);
+        }
+        open.stream()
+                .filter(it ->
+                        it.hasRecordedState() && record.extension().stale().containsKey(it.voter().id))
+                .forEach(it -> Stream.ofNullable(it.voter().copy).forEach(copies::add));
+        io.store.openChecksums(copies);
+        io.checksums.enableIfOpen();
+        if (record.inUse()) {
+            io.checksums.replayLog(record);
+        }
     }
 
-    /// The children without a state may have continued alone. Returns those of them that are gone, and were current
-    /// where none of the rest is. The record cannot show there whether an outdated one has become the newest.
-    private List<Voter> lostChildren(List<Arrival> arrivals, List<Candidate> found) {
-        List<Voter> stateless = new ArrayList<>(io.ledger.voters());
-        arrivals.stream().filter(it -> it.state().record() != null).forEach(it -> stateless.remove(it.voter()));
-        List<Candidate> open =
-                found.stream().filter(it -> stateless.contains(it.voter())).toList();
-        List<Voter> left = open.stream()
+    /// Returns the missing children of a mirror that have writes which all present ones lack. DRBD waits for those too.
+    private List<Voter> awaitedChildren(List<Candidate> found) {
+        List<Voter> present = found.stream().map(Candidate::voter).toList();
+        RangeSet lacked = io.ledger.missedBy(present::contains, RangeSet.of(0, io.ledger.size()));
+        boolean waits = io.settings.writes() && !io.settings.isMajorityOf(io.ledger.voterCount());
+        return io.ledger.voters().stream()
                 .filter(it ->
-                        it.outcome() == Outcome.RESUME || (it.outcome() == Outcome.COMPARE && it.voter().copy == null))
-                .map(Candidate::voter)
+                        waits && it.wasAdmitted && !lacked.without(it.missed).isEmpty())
                 .toList();
-        RangeSet unproven = io.ledger.missedBy(left::contains, RangeSet.of(0, io.ledger.size()));
-        boolean areBlank =
-                open.stream().filter(it -> it.outcome() == Outcome.FILL).count() == stateless.size();
-        stateless.removeIf(it -> areBlank || unproven.without(it.missed).isEmpty());
-        return stateless;
+    }
+
+    /// Draws the consequences of a child's admission for the others.
+    ///
+    /// @param mayBeTakenOver whether another host may have continued without any state after a crash
+    private void adjustLedger(Candidate child, boolean mayBeTakenOver) {
+        Ledger ledger = io.ledger;
+        RangeSet disk = RangeSet.of(0, ledger.size());
+        if (child.admission() == Admission.PREFERRED) {
+            ledger.voters().forEach(ledger::discardContents);
+            ledger.mark(child.voter().missed::clear);
+            ledger.diverge();
+            ledger.checks.uncheckAll();
+        } else if (child.admission() == Admission.COPIED_SET) {
+            // Another program may have written the set without the absent children.
+            for (Voter absent :
+                    ledger.voters().stream().filter(it -> !it.isAttached).toList()) {
+                ledger.distrust(absent, ledger.lackedBy(it -> !it.equals(absent), disk));
+            }
+        } else if (mayBeTakenOver
+                && child.outcome() == Outcome.RESUME
+                && child.arrival().state().record() != null) {
+            ChildIo.LOG.warn("quorum child {} is compared, as the others may have run without it", child.voter());
+            ledger.miss(child.voter(), disk);
+        }
     }
 
     /// Applies the option `prefer`, if the rules alone would not keep that child's data.
@@ -105,8 +137,9 @@ record Startup(ChildIo io, Enrolment enrolment) {
                 .filter(it -> it.evidence().fits() && it.arrival().equals(recovery.preferred))
                 .findFirst()
                 .orElse(null);
-        long admitted =
-                candidates.stream().filter(it -> it.outcome() != Outcome.REJECT).count();
+        long admitted = candidates.stream()
+                .filter(it -> it.outcome() != Outcome.REJECT && it.voter().isMember())
+                .count();
         boolean opens = !needsChoice && admitted >= io.settings.threshold() && hasSource(candidates);
         if (kept == null || (opens && kept.outcome() != Outcome.REJECT)) {
             return candidates;
@@ -145,10 +178,10 @@ record Startup(ChildIo io, Enrolment enrolment) {
     }
 
     private void checkEnoughChildren() throws BlockException {
-        List<Voter> children = io.ledger.all();
-        boolean isSafe =
-                io.ledger.voters().stream().anyMatch(it -> it.isOnline() && (it.copy != null || io.store.named != null))
-                        || (io.settings.votes() && io.settings.isMajorityOf(children.size()));
+        List<Voter> children = io.ledger.members();
+        boolean isSafe = io.ledger.voters().stream()
+                        .anyMatch(it -> it.isOnline() && (it.copy != null || io.store.server.copy != null))
+                || (io.settings.votes() && io.settings.isMajorityOf(children.size()));
         boolean areTooFew = children.stream().filter(Voter::isOnline).count() < io.settings.threshold();
         for (Voter child : children) {
             BlockException failure = child.offline;

@@ -114,7 +114,7 @@ public final class Ballot<P extends Participant> {
             }
             running.clear(index);
             failures.set(index, failure);
-            successes += failure == null && !participant.isWriteOnly() ? 1 : 0;
+            successes += failure == null && participant.counts() ? 1 : 0;
             update();
         } finally {
             lock.unlock();
@@ -125,11 +125,21 @@ public final class Ballot<P extends Participant> {
     }
 
     private void update() {
-        if (!isCertain && (successes >= enough || successes + running.cardinality() < enough)) {
+        if (!isCertain && (successes >= enough || successes + awaited() < enough)) {
             isCertain = true;
             certainNanos = System.nanoTime();
         }
         isOver = running.isEmpty();
+    }
+
+    /// Returns the number of running calls on which the outcome may depend.
+    private int awaited() {
+        int count = 0;
+        for (int index = running.nextSetBit(0); index >= 0; index = running.nextSetBit(index + 1)) {
+            P participant = participants.get(index);
+            count += participant.counts() || participant.isWriteOnly() ? 1 : 0;
+        }
+        return count;
     }
 
     /// Gives up the calls whose time is over, and returns the nanoseconds until the next check.

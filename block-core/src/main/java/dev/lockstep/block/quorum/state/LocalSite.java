@@ -10,18 +10,22 @@ import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
 import dev.lockstep.block.file.FileVersion;
+import dev.lockstep.block.file.ImageIdentity;
 import dev.lockstep.block.file.ImageSite;
 import dev.lockstep.block.file.SideFiles;
+import dev.lockstep.block.graph.Gate;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.LinkOption;
 import java.nio.file.Path;
 import java.nio.file.attribute.BasicFileAttributes;
+import java.util.Set;
 import java.util.UUID;
 import java.util.function.UnaryOperator;
 import org.jspecify.annotations.Nullable;
 
-/// An image on this host, and its state file. Any thread may call it.
+/// An image on this host, and its state file. That of a block device is one of the [HostStates]. Any thread may call
+/// it.
 public final class LocalSite implements ImageSite {
     public static final String SUFFIX = ".quorum";
 
@@ -36,6 +40,7 @@ public final class LocalSite implements ImageSite {
     private final @Nullable UnaryOperator<Report> export;
 
     private volatile Path state;
+    private volatile boolean isOfDevice;
 
     private LocalSite(Path image, @Nullable Path named, @Nullable UnaryOperator<Report> export) {
         this.image = image;
@@ -77,7 +82,11 @@ public final class LocalSite implements ImageSite {
                 DirectorySync.withMetadata(image);
             }
             Object key = Files.readAttributes(image, BasicFileAttributes.class).fileKey();
-            Report report = new Report(FileVersion.of(image), PROCESS + " " + key, isFile);
+            FileVersion version = FileVersion.of(image);
+            // The name of a device without an identity may lead to another drive after a reboot.
+            boolean holdsState = isFile || ImageIdentity.isOfDevice(version.identity());
+            Set<Trait> traits = holdsState ? Set.of(Trait.STATE, Trait.CHECKSUMS) : Set.of();
+            Report report = new Report(version, PROCESS + " " + key, traits);
             return export == null ? report : export.apply(report);
         });
     }
@@ -85,7 +94,9 @@ public final class LocalSite implements ImageSite {
     /// Returns the state file, which lies beside the target of a symbolic link to the image.
     private Path locate() throws IOException {
         if (isBeside && Files.exists(image)) {
-            state = beside(image.toRealPath());
+            String identity = ImageIdentity.of(image);
+            isOfDevice = ImageIdentity.isOfDevice(identity);
+            state = isOfDevice ? HostStates.usual().ofDevice(identity) : beside(image.toRealPath());
         }
         if (export != null) {
             requireStateFile(NOFOLLOW_LINKS);
@@ -107,7 +118,11 @@ public final class LocalSite implements ImageSite {
             if (isNew && Files.isSymbolicLink(file)) {
                 throw new IOException("it is a link to a missing file");
             }
-            if (isNew) {
+            if (isNew && isOfDevice) {
+                // The owner of a device node is root, whoever may use the device.
+                SideFiles.createDirectories(file.resolveSibling(""), null);
+                SideFiles.create(file, null);
+            } else if (isNew) {
                 SideFiles.create(
                         file,
                         Files.exists(image) ? image : file.toAbsolutePath().resolveSibling("."));
@@ -129,6 +144,11 @@ public final class LocalSite implements ImageSite {
                 throw e;
             }
         });
+    }
+
+    @Override
+    public BlockDevice checksumsOf(BlockDevice open) {
+        return new ChecksumArea(new Gate(open));
     }
 
     /// Fails if the state file is in use, or is another kind of file. Changes nothing.

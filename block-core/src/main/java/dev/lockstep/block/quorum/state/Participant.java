@@ -47,6 +47,11 @@ public abstract class Participant {
         return false;
     }
 
+    /// Whether a success here counts towards the number that a ballot needs.
+    public boolean counts() {
+        return !isWriteOnly();
+    }
+
     /// Runs a call with a time-out, even if the storage is offline.
     public final void probe(Duration timeout, Action<IOException> call) throws BlockException {
         detachedCalls.incrementAndGet();

@@ -29,7 +29,7 @@ public final class StateCopy extends Participant {
     /// The contents of a state file.
     ///
     /// @param record null if no slot is intact
-    /// @param self the ID of the child beside which the file lies; 0 if that is not known
+    /// @param self the ID of the child beside which the file lies, or of the server's file; 0 if that is not known
     /// @param marked the ranges of the write-intent bitmap; null if that is damaged, or the quorum was stopped
     public record Contents(
             @Nullable StateRecord record,
@@ -52,10 +52,23 @@ public final class StateCopy extends Participant {
     /// Whether the child goes without the file if it cannot be created: it was missing, and the child has had none.
     public volatile boolean isOptional;
 
+    /// Whether the file has a copy of the checksums.
+    public volatile boolean holdsChecksums;
+
+    /// Whether the present store of the state depends on this file.
+    public volatile boolean isCounted = true;
+
     private final @Nullable ImageSite site;
     private final String child;
     private final IoPool pool = new IoPool();
     private volatile @Nullable BlockDevice file;
+
+    /// The checksums of the open file. Other threads use them, so the gate keeps the file open during their calls.
+    private volatile @Nullable Gate checksums;
+
+    /// Whether the file is open only for its checksums.
+    private volatile boolean isReadOnly;
+
     private volatile int nextSlot;
 
     /// What [#read] has found, until the file is first locked.
@@ -138,6 +151,32 @@ public final class StateCopy extends Participant {
                     "another server has written %s meanwhile. Stop that server, and try again".formatted(this));
         }
         unlocked = null;
+        isReadOnly = false;
+        checksums = new Gate(site.checksumsOf(locked));
+    }
+
+    /// Opens the file without a lock, to read its checksums.
+    public void openChecksums() throws IOException {
+        close();
+        BlockDevice found = requireNonNull(site).readState();
+        file = found;
+        isReadOnly = true;
+        checksums = found == null ? null : Gate.readOnly(site.checksumsOf(found));
+    }
+
+    /// Returns the part of the file with the checksums; null if it has none, is closed, or has failed.
+    public @Nullable BlockDevice checksums() {
+        return holdsChecksums && (isOnline() || isReadOnly) ? checksums : null;
+    }
+
+    /// Whether the file's server cannot have given it to another writer. It does not block.
+    public boolean isLeased() {
+        return isReadOnly || !(file instanceof ImageSite.Lease lease) || lease.isHeld();
+    }
+
+    @Override
+    public boolean counts() {
+        return isCounted;
     }
 
     /// Fails if the open file has been deleted.
@@ -148,10 +187,11 @@ public final class StateCopy extends Participant {
     /// Durably writes a part of the bitmap, and the record unless that is null.
     ///
     /// @param self see [Contents]
-    public void write(@Nullable StateRecord record, long self, long bitmapOffset, ByteBuffer bitmap)
+    /// @param isServers whether this is the server's own file
+    public void write(@Nullable StateRecord record, long self, boolean isServers, long bitmapOffset, ByteBuffer bitmap)
             throws IOException {
         Gate gate = new Gate(requireNonNull(file));
-        ByteBuffer slot = record == null ? ByteBuffer.allocate(0) : record.encode(self);
+        ByteBuffer slot = record == null ? ByteBuffer.allocate(0) : record.encode(self, isServers);
         ByteBuffer pages = ByteBuffer.allocate(Math.ceilDiv(slot.remaining(), PAGE_BYTES) * PAGE_BYTES)
                 .put(slot)
                 .clear();
@@ -178,6 +218,12 @@ public final class StateCopy extends Participant {
     }
 
     public void close() throws BlockException {
+        Gate area = checksums;
+        checksums = null;
+        if (area != null) {
+            area.drain();
+            area.fail(new BlockException(Kind.GONE, "it is closed"));
+        }
         BlockDevice open = file;
         file = null;
         isCurrent = false;

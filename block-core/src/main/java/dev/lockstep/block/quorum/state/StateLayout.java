@@ -7,10 +7,18 @@ import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.graph.Gate;
 import java.nio.ByteBuffer;
 
-/// The parts of a state file: two slots for the record, and then the write-intent bitmap.
+/// The parts of a state file: two slots for the record, the write-intent bitmap, and from a fixed offset on the log
+/// and the pages of the checksums.
 public final class StateLayout {
-    /// The largest state file that an NBD server keeps. Its bitmap covers a disk of more than 400 TiB.
+    /// The largest state file without its checksums. Its bitmap covers a disk of more than 400 TiB.
     public static final int FILE_BYTES_MAX = 16 << 20;
+
+    /// The most that the checksums can take, with their log. That suffices for a disk of 1 PiB.
+    public static final long CHECKSUM_BYTES_MAX = 1L << 41;
+
+    public static final int LOG_BYTES = 2 << 20;
+
+    static final long CHECKSUMS_AT = FILE_BYTES_MAX;
 
     static final int SLOT_BYTES = 256 << 10;
     static final int BITMAP_AT = 2 * SLOT_BYTES;
@@ -22,6 +30,11 @@ public final class StateLayout {
     private static final long BITMAP_MAGIC = 0x4c53_5245_4749_4f4eL;
 
     private StateLayout() {}
+
+    /// Returns the size of the log and the pages for a disk. A page has 4 KiB, and covers 4 MiB.
+    public static long checksumBytes(long diskBytes) {
+        return LOG_BYTES + Math.ceilDiv(diskBytes, 4 << 20) * 4096;
+    }
 
     /// Whether a file has no sign of being a state file, and has data.
     static boolean isOtherFile(BlockDevice file) throws BlockException {

@@ -24,7 +24,7 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @param sequence grows with each store. Its upper half counts the starts
 /// @param inUse false after a clean stop
-/// @param history the latest runs in which a child has missed writes, oldest first
+/// @param history the latest runs in which a child has missed acknowledged writes, oldest first
 /// @param minority the latest of those runs whose threshold was not a majority; empty if there was none
 /// @param recent the offsets of some recent writes, at which another disk is likely to differ
 /// @param unsettled where children that have every acknowledged write may still differ
@@ -41,7 +41,8 @@ public record StateRecord(
         List<Long> recent,
         RangeSet unsettled,
         List<Entry> children,
-        List<Long> excluded) {
+        List<Long> excluded,
+        StateExtension extension) {
     public static final int HISTORY_MAX = 64;
 
     private static final int VERSION = 3;
@@ -59,7 +60,7 @@ public record StateRecord(
 
     private static final int HEADER_BYTES = Long.BYTES + 2 * Integer.BYTES;
 
-    /// A random number for one start, and how often that run has recorded missed writes.
+    /// A random number for one start, and how often that run has recorded that children lack acknowledged writes.
     public record Generation(long run, long marks) {}
 
     /// One child.
@@ -97,6 +98,14 @@ public record StateRecord(
         return children.stream().anyMatch(it -> it.wasAdmitted && it.image.isSame(image));
     }
 
+    /// Returns the number of children without the new one of a replacement in progress.
+    public int memberCount() {
+        return children.size()
+                - (int) extension.successions().stream()
+                        .filter(it -> it.replaces() != 0)
+                        .count();
+    }
+
     /// The baseline of the write-intent bitmap that belongs to this record.
     public UUID baseline() {
         return new UUID(quorum.getMostSignificantBits(), starts(sequence));
@@ -111,6 +120,17 @@ public record StateRecord(
                 || (isMajority && quorum.equals(other.quorum) && includes(other.minority) && other.includes(minority));
     }
 
+    /// Whether a child's own state is one that this record knows the child to have received, or the next. That holds
+    /// even after its last run has left the history.
+    public boolean hasSeen(StateCopy.Contents state) {
+        StateRecord other = state.record();
+        return other != null
+                && quorum.equals(other.quorum)
+                && children.stream()
+                        .filter(it -> it.id == state.self() && it.stored != 0)
+                        .anyMatch(it -> other.sequence <= it.stored + 1);
+    }
+
     /// Whether this record descends from the last of some generations.
     private boolean includes(List<Generation> others) {
         return others.isEmpty()
@@ -120,11 +140,24 @@ public record StateRecord(
 
     public StateRecord withHistory(List<Generation> runs) {
         return new StateRecord(
-                quorum, sequence, inUse, size, bitmapDiskBytes, runs, minority, recent, unsettled, children, excluded);
+                quorum,
+                sequence,
+                inUse,
+                size,
+                bitmapDiskBytes,
+                runs,
+                minority,
+                recent,
+                unsettled,
+                children,
+                excluded,
+                extension);
     }
 
     /// Returns the slot for the state file of the child with the ID `self`.
-    public ByteBuffer encode(long self) throws IOException {
+    ///
+    /// @param isServers whether it is for the server's own file instead
+    public ByteBuffer encode(long self, boolean isServers) throws IOException {
         var bytes = new ByteArrayOutputStream();
         try (var out = new DataOutputStream(bytes)) {
             out.write(new byte[HEADER_BYTES]);
@@ -160,6 +193,7 @@ public record StateRecord(
                 }
             }
             write(out, excluded);
+            extension.write(out, isServers);
         }
         if (bytes.size() > StateLayout.SLOT_BYTES) {
             throw new BlockException(Kind.NO_SPACE, "the children have missed too many separate ranges; repair them");
@@ -218,16 +252,21 @@ public record StateRecord(
                 recent,
                 unsettled,
                 children,
-                excluded);
+                excluded,
+                in.available() > 0 ? StateExtension.read(in) : StateExtension.NONE);
         return new StateCopy.Contents(record, self, null);
+    }
+
+    static int checkCount(int children) throws IOException {
+        if (children > ENTRIES_MAX) {
+            throw new IOException("it has too many children");
+        }
+        return children;
     }
 
     private static List<Entry> readEntries(DataInputStream in, int version) throws IOException {
         List<Entry> entries = new ArrayList<>();
-        int count = in.readInt();
-        if (count > ENTRIES_MAX) {
-            throw new IOException("it has too many children");
-        }
+        int count = checkCount(in.readInt());
         while (entries.size() < count) {
             String place = in.readUTF();
             String identity = in.readUTF();
@@ -262,7 +301,7 @@ public record StateRecord(
         return offsets;
     }
 
-    private static void write(DataOutputStream out, RangeSet ranges) throws IOException {
+    static void write(DataOutputStream out, RangeSet ranges) throws IOException {
         if (ranges instanceof RegionSet set && set.hasBitmap()) {
             out.writeInt(BITMAP);
             set.writeBitmap(out);
@@ -278,7 +317,7 @@ public record StateRecord(
         }
     }
 
-    private static RangeSet readRanges(DataInputStream in) throws IOException {
+    static RangeSet readRanges(DataInputStream in) throws IOException {
         in.mark(Integer.BYTES);
         boolean hasBitmap = in.readInt() == BITMAP;
         if (!hasBitmap) {

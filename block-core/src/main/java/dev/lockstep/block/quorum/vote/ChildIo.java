@@ -1,7 +1,5 @@
 package dev.lockstep.block.quorum.vote;
 
-import static dev.lockstep.block.Units.SECTOR_BYTES;
-
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.BufferPool;
@@ -14,10 +12,10 @@ import dev.lockstep.block.copy.CopyOptions;
 import dev.lockstep.block.copy.ExtentMaps;
 import dev.lockstep.block.copy.Sink;
 import dev.lockstep.block.copy.SparseSink;
-import dev.lockstep.block.file.ImageSite;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.quorum.state.Ballot;
 import dev.lockstep.block.quorum.state.StateCopy;
+import dev.lockstep.block.quorum.state.StateRecord;
 import dev.lockstep.block.quorum.vote.FaultListener.Operation;
 import java.nio.ByteBuffer;
 import java.util.ArrayList;
@@ -26,6 +24,7 @@ import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.concurrent.atomic.AtomicReferenceArray;
 import java.util.concurrent.atomic.LongAdder;
+import java.util.function.Predicate;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
@@ -43,7 +42,8 @@ public final class ChildIo {
 
     public final String name;
     public final Settings settings;
-    public final Ledger ledger = new Ledger();
+    public final Ledger ledger;
+    public final ChecksumTable checksums;
     public final StateStore store;
 
     /// Orders overlapping requests. A change of the children locks everything.
@@ -62,11 +62,13 @@ public final class ChildIo {
     /// Called when there may be work for the upkeep.
     public volatile Runnable onFault = () -> {};
 
-    public ChildIo(String name, Settings settings, FaultListener listener, @Nullable ImageSite namedState) {
+    public ChildIo(String name, Settings settings, FaultListener listener, ServerState server) {
         this.name = name;
         this.settings = settings;
         this.listener = listener;
-        store = new StateStore(settings, ledger, namedState);
+        ledger = new Ledger(server);
+        checksums = new ChecksumTable(settings, ledger);
+        store = new StateStore(settings, ledger, checksums, server);
     }
 
     public String description() {
@@ -81,10 +83,28 @@ public final class ChildIo {
         return locks.exclusive(0, Long.MAX_VALUE);
     }
 
-    /// Locks the sectors of a range exclusively.
-    public RangeLock.Hold lockSectors(long offset, long length) {
-        long first = offset - offset % SECTOR_BYTES;
-        return locks.exclusive(first, Math.ceilDiv(offset + length, SECTOR_BYTES) * SECTOR_BYTES - first);
+    /// Locks the blocks of a range exclusively.
+    public RangeLock.Hold lockBlocks(long offset, long length) {
+        Run blocks = Comparison.wholePages(new Run(offset, offset + length));
+        return locks.exclusive(blocks.first(), blocks.end() - blocks.first());
+    }
+
+    /// Whether the children that pass a test are enough for a read. The write-only ones count as they do for a write.
+    public boolean isReadQuorum(Predicate<Voter> responds) {
+        int count = 0;
+        for (Voter child : ledger.all()) {
+            count += child.isMember() && (child.isWriteOnly() || responds.test(child)) ? 1 : 0;
+        }
+        return count >= settings.readThreshold();
+    }
+
+    /// Whether some children have enough members for a write.
+    public boolean reachThreshold(List<Voter> children) {
+        int count = 0;
+        for (Voter child : children) {
+            count += child.isMember() ? 1 : 0;
+        }
+        return count >= settings.threshold();
     }
 
     /// Whether another child could serve instead of one that hangs.
@@ -109,7 +129,7 @@ public final class ChildIo {
     public Ballot<Voter> hold(
             List<Voter> asked, int enough, Operation operation, long offset, long length, Ballot.Call<Voter> call) {
         boolean isGuarded = operation == Operation.WRITE && isRedundant();
-        Runnable onSlow = operation == Operation.READ ? () -> probeOthers(asked, offset, length) : () -> {};
+        Runnable onSlow = operation == Operation.READ ? () -> noteSlowRead(asked, offset, length) : () -> {};
         Ballot<Voter> ballot = hold(
                 asked, enough, onSlow, isGuarded ? (index, voter) -> voter.change(() -> call.run(index, voter)) : call);
         for (int index = 0; index < asked.size(); index++) {
@@ -123,16 +143,26 @@ public final class ChildIo {
         return ballot;
     }
 
-    /// Repeats a slow read on the other children in the background, so that all that hang time out together.
-    private void probeOthers(List<Voter> asked, long offset, long length) {
+    /// Steers further reads away from a slow child, and lets all children that hang time out together.
+    private void noteSlowRead(List<Voter> asked, long offset, long length) {
+        if (asked.size() == 1) {
+            asked.getFirst().noteRead(settings.ioTimeout().toNanos() / 10);
+        }
+        probeOthers(asked, offset, length);
+    }
+
+    /// Repeats a read on the other children in the background, which measures their speed.
+    public void probeOthers(List<Voter> asked, long offset, long length) {
         List<Voter> others = ledger.voters().stream()
                 .filter(it -> it.isOnline() && !asked.contains(it))
                 .toList();
-        if (others.size() > settings.threshold() && !isProbing.getAndSet(true)) {
+        if (!others.isEmpty() && !isProbing.getAndSet(true)) {
             Thread.startVirtualThread(() -> {
                 try (RangeLock.@Nullable Hold hold = locks.tryShared(offset, length)) {
                     if (hold != null && offset + length <= ledger.size()) {
-                        Readings.read(this, others, settings.threshold(), offset, (int) length)
+                        // The time-out begins at once, unless the quorum would fall below its threshold.
+                        int enough = others.size() > settings.threshold() ? settings.threshold() : 0;
+                        Readings.timed(this, others, enough, offset, (int) length)
                                 .close();
                     }
                 } finally {
@@ -147,7 +177,7 @@ public final class ChildIo {
         int needed = settings.threshold();
         for (Voter other : ledger.voters()) {
             if (!asked.contains(other)) {
-                needed -= other.isOnline() ? 1 : 0;
+                needed -= other.isOnline() && other.isMember() ? 1 : 0;
             } else if (!other.wasAsked) {
                 other.wasAsked = true;
             }
@@ -156,7 +186,7 @@ public final class ChildIo {
                 asked,
                 Math.max(enough, needed),
                 isRedundant() ? settings.ioTimeout() : null,
-                it -> Stream.ofNullable(it.copy).anyMatch(StateCopy::isOverdue),
+                it -> it.checksums.isOverdue() || Stream.ofNullable(it.copy).anyMatch(StateCopy::isOverdue),
                 onSlow,
                 call);
     }
@@ -174,13 +204,26 @@ public final class ChildIo {
         onFault.run();
     }
 
-    /// Runs a write or a zero request on all children. The caller holds the lock of the range.
+    /// Runs a write or a zero request on all children. The caller holds the lock of its blocks.
     ///
     /// @return whether the request's buffer is free
-    public boolean change(long offset, long length, boolean isDurable, Ballot.Call<Voter> call) throws BlockException {
-        long end = offset + length;
+    public boolean change(long offset, long length, boolean isDurable, ChecksumUpdate update, Ballot.Call<Voter> call)
+            throws BlockException {
         requests.increment();
         store.intend(offset, length);
+        checksums.announce(StateRecord.starts(store.last().sequence()), update);
+        if (!isDurable) {
+            return send(offset, length, false, update, call);
+        }
+        store.storeSize();
+        try (var _ = checksums.writeLog()) {
+            return send(offset, length, true, update, call);
+        }
+    }
+
+    private boolean send(long offset, long length, boolean isDurable, ChecksumUpdate update, Ballot.Call<Voter> call)
+            throws BlockException {
+        long end = offset + length;
         long losses = ledger.flushes.losses();
         List<Voter> all = ledger.all();
         List<RangeSet> syncs =
@@ -193,24 +236,19 @@ public final class ChildIo {
         }
         List<Voter> writers = ballot.succeeded();
         try {
-            if (writers.size() < settings.threshold()) {
+            if (!reachThreshold(writers)) {
                 throw failure(ballot);
             }
             List<Voter> outdated = ledger.outdated(writers, offset, end);
-            boolean needsOutdated =
-                    writers.stream().filter(it -> !it.isWriteOnly()).count() - outdated.size() < settings.threshold();
-            if (!outdated.isEmpty() && (needsOutdated || (!settings.resyncs() && replacement.get() == null))) {
-                List<Voter> flushed = isDurable
-                        ? outdated
-                        : flush(outdated, needsOutdated ? 1 : 0).succeeded();
+            if (!outdated.isEmpty() && !reachThreshold(without(writers, outdated))) {
+                List<Voter> flushed = isDurable ? outdated : flush(outdated, 1).succeeded();
                 flushed.forEach(it -> ledger.makeCurrent(it, RangeSet.of(offset, end), () -> true));
-                if (needsOutdated) {
-                    ledger.mark(() -> {});
-                }
+                ledger.diverge();
             }
             if (!ledger.commitWrite(writers, offset, end, isDurable, losses)) {
                 throw failure(ballot);
             }
+            checksums.apply(update);
             if (writers.size() < ledger.all().size() || !outdated.isEmpty() || losses != ledger.flushes.losses()) {
                 store.storeMarks();
             }
@@ -219,6 +257,13 @@ public final class ChildIo {
             ledger.unsettle(RangeSet.of(offset, end));
             throw e;
         }
+    }
+
+    /// Returns the children that serve reads, without some.
+    private static List<Voter> without(List<Voter> children, List<Voter> omitted) {
+        return children.stream()
+                .filter(it -> !it.isWriteOnly() && !omitted.contains(it))
+                .toList();
     }
 
     /// Writes some ranges to a child sparsely, from a buffer that begins at an offset.
@@ -248,10 +293,13 @@ public final class ChildIo {
     /// Flushes all children for a client. The caller then stores the ledger's marks.
     public void flush() throws BlockException {
         AtomicBoolean isSafe = new AtomicBoolean(true);
-        Ballot<Voter> ballot = flush(ledger.all(), settings.threshold(), isSafe);
+        Ballot<Voter> ballot;
+        try (var _ = checksums.writeLog()) {
+            ballot = flush(ledger.all(), settings.threshold(), isSafe);
+        }
         boolean hasLostWrites = ledger.flushes.pollLostWrites();
         List<Voter> flushed = ballot.succeeded();
-        if (flushed.size() < settings.threshold() || flushed.stream().allMatch(Voter::isWriteOnly) || !isSafe.get()) {
+        if (!reachThreshold(flushed) || flushed.stream().noneMatch(Voter::counts) || !isSafe.get()) {
             throw failure(ballot);
         }
         if (hasLostWrites) {

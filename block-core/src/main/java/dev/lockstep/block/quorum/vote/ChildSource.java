@@ -18,6 +18,28 @@ public interface ChildSource {
     @Nullable
     Path file();
 
+    /// Whether the name leads to the same storage in a later process, which that of a disk in memory does not.
+    default boolean hasLastingName() {
+        return file() != null;
+    }
+
+    /// Returns a text from which a later process can open the child, in any working directory. It has no secret, and
+    /// is empty if that is not possible. It does not block.
+    default String definition() {
+        return "";
+    }
+
+    /// Returns the source to use in the place of this one, which has not been opened, for the child with a
+    /// [#definition].
+    default ChildSource redefine(String definition) throws BlockException {
+        throw new BlockException(BlockException.Kind.UNSUPPORTED, "cannot open the successor of " + name());
+    }
+
+    /// Returns a further source of the same quorum, while that is being opened, for the child with a [#definition].
+    default ChildSource sibling(String definition) throws BlockException {
+        throw new BlockException(BlockException.Kind.UNSUPPORTED, "cannot open the successor of " + name());
+    }
+
     /// Opens the child, after closing it if it is open. The call may hang.
     OpenChild open() throws BlockException;
 
@@ -50,6 +72,11 @@ public interface ChildSource {
 
     /// Whether the child is defined as a COLO replica, which is known even while it cannot be opened.
     default boolean isReplica() {
+        return false;
+    }
+
+    /// Whether the open child encrypts its data, so that checksums of the plain text would leak it.
+    default boolean isEncrypted() {
         return false;
     }
 

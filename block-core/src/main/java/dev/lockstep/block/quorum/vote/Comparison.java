@@ -11,32 +11,35 @@ import java.nio.ByteBuffer;
 import java.util.ArrayList;
 import java.util.Comparator;
 import java.util.List;
-import java.util.function.Predicate;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// Finds the right data in one range of the children, and repairs them. Reads, the resync, the recovery after a crash
 /// and a verification all use it. The caller holds the exclusive lock of the range.
 public final class Comparison {
-    /// What a comparison may do. It settles unsettled ranges in any quorum that may write.
+    /// Where a current child that is wrong or unreadable is overwritten.
+    public enum Repair {
+        NOWHERE,
+        /// Where a checksum confirms the right data.
+        PROVEN,
+        /// Also where a vote does.
+        VOTED
+    }
+
+    /// What a comparison may do. It settles unsettled ranges and computes checksums in any quorum that may write.
     ///
-    /// @param rewrites whether a current child that is outvoted or unreadable is overwritten
-    /// @param resyncs selects the outdated children that are brought up to date
+    /// @param resyncs whether outdated children are brought up to date
     /// @param preferred the child that wins where nothing else decides
     public record Policy(
-            boolean rewrites,
-            Predicate<Voter> resyncs,
-            @Nullable Voter preferred) {}
+            Repair repair, boolean resyncs, @Nullable Voter preferred) {}
 
     /// The findings for one child.
     ///
     /// @param missed as the ledger had it at the start
-    /// @param changed the part of that in which another program may have written it
+    /// @param changed the part of that in which it only awaits this comparison
     /// @param right where the child has the winning data
     /// @param wrong where it has other data, or could not be read
-    /// @param cached the part of `wrong` in which it has the winning data, but perhaps only in its cache
-    private record Findings(
-            Voter voter, RangeSet missed, RangeSet changed, RangeSet right, RangeSet wrong, RangeSet cached) {}
+    private record Findings(Voter voter, RangeSet missed, RangeSet changed, RangeSet right, RangeSet wrong) {}
 
     /// A drive fails a read in this unit, and can replace a bad sector only if a write covers it completely.
     public static final int PAGE_BYTES = 4096;
@@ -49,7 +52,12 @@ public final class Comparison {
     private final long end;
     private final List<Findings> children;
     private final RangeSet unsettled;
+    private final Matches matches;
     private final boolean hasState;
+    private final boolean hasQuorum;
+
+    /// Where the winning data has its checksum.
+    private final RangeSet proven = new RangeSet();
 
     /// Where the evidence does not permit a repair.
     private final RangeSet undecided = new RangeSet();
@@ -72,14 +80,20 @@ public final class Comparison {
         ledger = io.ledger;
         end = offset + length;
         hasState = !io.store.copies().isEmpty();
+        hasQuorum = io.isReadQuorum(it -> readings.of(it, 0, length) != null || readings.isUnreadable(it));
         unsettled = ledger.unsettled(offset, end);
+        matches = new Matches(io, readings, offset, data.limit());
         children = ledger.query(() -> io.ledger.voters().stream()
                 .map(it -> begin(it, offset, offset + length))
                 .toList());
         for (long at = offset, next; at < end; at = next) {
-            next = Math.min(end, unsettled.nextBoundary(at));
+            next = Math.min(end, Math.min(unsettled.nextBoundary(at), matches.checked.nextBoundary(at)));
             for (Findings child : children) {
-                next = Math.min(next, Math.min(child.missed.nextBoundary(at), child.changed.nextBoundary(at)));
+                next = Math.min(
+                        next,
+                        Math.min(
+                                child.missed.nextBoundary(at),
+                                matches.of(child.voter).nextBoundary(at)));
             }
             decide(at, next);
         }
@@ -90,39 +104,37 @@ public final class Comparison {
         RangeSet missed = voter.missed.within(first, end);
         RangeSet excused = voter.isChanged() ? voter.excused : null;
         RangeSet changed = excused == null ? new RangeSet() : missed.without(excused);
-        return new Findings(voter, missed, changed, new RangeSet(), new RangeSet(), new RangeSet());
+        return new Findings(voter, missed, changed, new RangeSet(), new RangeSet());
     }
 
     public static Run wholePages(Run range) {
         return new Run(range.first() / PAGE_BYTES * PAGE_BYTES, Math.ceilDiv(range.end(), PAGE_BYTES) * PAGE_BYTES);
     }
 
-    /// Votes on a range in which no standing changes. It halves the range down to sectors while the copies differ.
+    /// Decides on a range in which the state and the checksums show the same throughout. It halves the range down to
+    /// sectors while a vote is needed and the copies differ.
     private void decide(long from, long to) {
         List<Verdict.Copy> copies = children.stream()
-                .map(child ->
-                        new Verdict.Copy(standing(child, from, to), readings.of(child.voter, from - offset, to - from)))
+                .map(child -> new Verdict.Copy(
+                        !child.missed.intersects(from, to),
+                        readings.of(child.voter, from - offset, to - from),
+                        matches.of(child.voter).intersects(from, to)))
                 .toList();
-        int replicas = ledger.all().size() - ledger.voters().size();
-        Verdict verdict = Verdict.of(copies, io.settings, replicas, unsettled.intersects(from, to), hasState);
-        ByteBuffer winning =
-                verdict.winner() < 0 ? null : copies.get(verdict.winner()).content();
+        boolean isChecked = matches.checked.intersects(from, to);
+        var facts = new Verdict.Facts(isChecked, unsettled.intersects(from, to), hasState, hasQuorum);
+        Verdict verdict = Verdict.of(copies, io.settings, facts);
         Voter preferred = policy.preferred;
         ByteBuffer chosen =
                 preferred == null || verdict.mayOverwrite() ? null : readings.of(preferred, from - offset, to - from);
-        ByteBuffer content = chosen == null ? winning : chosen;
+        ByteBuffer content = chosen == null ? verdict.content() : chosen;
         long middle = Math.max(from + SECTOR_BYTES, from + (to - from) / 2) / SECTOR_BYTES * SECTOR_BYTES;
-        if (content != null
-                && middle < to
-                && copies.stream()
-                        .anyMatch(copy -> copy.content() != null
-                                && !content.equals(copy.content())
-                                && (copy.standing() != Verdict.Standing.OUTDATED
-                                        || !verdict.mayRead()
-                                        || !verdict.mayOverwrite()))) {
+        if (middle < to && !(isChecked && verdict.isProven()) && mayDifferByHalves(copies, verdict)) {
             decide(from, middle);
             decide(middle, to);
             return;
+        }
+        if (verdict.isProven()) {
+            proven.add(from, to);
         }
         if (chosen != null) {
             unsettled.add(from, to);
@@ -140,11 +152,15 @@ public final class Comparison {
         }
     }
 
-    private static Verdict.Standing standing(Findings child, long from, long to) {
-        if (child.changed.intersects(from, to)) {
-            return Verdict.Standing.CHANGED;
-        }
-        return child.missed.intersects(from, to) ? Verdict.Standing.OUTDATED : Verdict.Standing.CURRENT;
+    /// Whether copies differ that have a vote, or whose confirmation the verdict lacks.
+    private static boolean mayDifferByHalves(List<Verdict.Copy> copies, Verdict verdict) {
+        boolean isDecided = verdict.mayRead() && verdict.mayOverwrite();
+        List<ByteBuffer> contents = copies.stream()
+                .filter(it -> it.isCurrent() || !isDecided)
+                .flatMap(it -> Stream.ofNullable(it.content()))
+                .toList();
+        boolean hasVote = copies.stream().anyMatch(it -> it.isCurrent() && it.content() != null);
+        return hasVote && contents.stream().anyMatch(it -> !it.equals(contents.getFirst()));
     }
 
     private void classify(Findings child, long from, long to, ByteBuffer content) {
@@ -154,9 +170,8 @@ public final class Comparison {
         } else {
             RangeSet wrong = differences(own, content, from);
             if (child.voter.hasStaleCache && content.hasRemaining()) {
-                RangeSet stale = child.missed.within(from, to).without(child.changed);
-                child.cached.addAll(stale.without(wrong));
-                wrong.addAll(stale);
+                // It may have the winning data only in its cache.
+                wrong.addAll(child.missed.within(from, to).without(child.changed));
             }
             child.wrong.addAll(wrong);
             child.right.addAll(RangeSet.of(from, to).without(wrong));
@@ -209,6 +224,11 @@ public final class Comparison {
                 .filter(it -> !it.missed.intersects(run.first(), run.first() + 1))
                 .flatMap(it -> Stream.ofNullable(readings.of(it.voter, run.first() - offset, run.end() - run.first())))
                 .toList();
+        if (hasQuorum && !votes.isEmpty() && matches.checked.intersects(run.first(), run.first() + 1)) {
+            return ("no child that responds has the data with the checksum at offset 0x%x. Bring back any other child. "
+                            + "Otherwise write that block again, or accept a child's data with `lockstep quorum verify --repair --prefer CHILD`")
+                    .formatted(run.first());
+        }
         return votes.stream()
                 .map(vote -> vote.mismatch(votes.getFirst()))
                 .filter(at -> at >= 0)
@@ -250,6 +270,40 @@ public final class Comparison {
             ledger.settle(settled, holders);
             io.store.storeMarks();
         }
+        if (io.settings.writes()) {
+            recordChecksums();
+        }
+    }
+
+    /// Sets the checksums where all current children that have answered now have the winning data, and are two or all.
+    /// Setting one that was right too repairs any rot in the copies of the table.
+    private void recordChecksums() {
+        RangeSet known = RangeSet.of(offset, end).without(undecided).without(ledger.unsettled(offset, end));
+        RangeSet once = new RangeSet();
+        RangeSet twice = new RangeSet();
+        RangeSet unheard = new RangeSet();
+        for (Findings child : children) {
+            RangeSet current =
+                    RangeSet.of(offset, end).without(ledger.query(() -> child.voter.missed.within(offset, end)));
+            if (readings.of(child.voter, 0, end - offset) == null) {
+                unheard.addAll(current.without(child.right));
+            } else {
+                known.removeAll(current.without(child.right).without(proven));
+            }
+            twice.addAll(once.within(child.right));
+            once.addAll(child.right);
+        }
+        known = known.within(once).without(unheard.without(twice));
+        if (known.without(proven).intersects(matches.checked)) {
+            io.checksums.reportCorrection(
+                    known.without(proven).within(matches.checked).next(offset).first());
+        }
+        for (Run run : known.runs()) {
+            ByteBuffer content = data.limit() == 0
+                    ? null
+                    : data.slice((int) (run.first() - offset), (int) (run.end() - run.first()));
+            io.checksums.record(run.first(), run.end(), content);
+        }
     }
 
     private void report(Findings child) {
@@ -265,11 +319,16 @@ public final class Comparison {
             Run run = outvoted.next(offset);
             int at = (int) (run.first() - offset);
             int bytes = (int) (run.end() - run.first());
-            voter.report("was outvoted at offset %d%s"
+            boolean isProven = proven.intersects(run.first(), run.end());
+            voter.report("%s at offset %d%s"
                     .formatted(
-                            run.first() + own.slice(at, bytes).mismatch(data.slice(at, bytes)),
-                            policy.rewrites && undecided.isEmpty() ? "; rewriting it" : ""));
+                            isProven ? "has data with a wrong checksum" : "was outvoted",
+                            run.first() + Math.max(0, own.slice(at, bytes).mismatch(data.slice(at, bytes))),
+                            repairable().intersects(outvoted) && undecided.isEmpty() ? "; rewriting it" : ""));
             io.listener.onFault(voter, Operation.READ, null, offset, end - offset);
+            if (!matches.checked.intersects(outvoted)) {
+                ledger.checks.confirmSoon(0, ledger.size());
+            }
         }
         // Where too few children have answered, the others are not suspect.
         boolean isDisputed = children.stream()
@@ -277,22 +336,28 @@ public final class Comparison {
                 .flatMap(it -> Stream.ofNullable(readings.of(it.voter, 0, end - offset)))
                 .anyMatch(other -> !other.equals(own));
         RangeSet disputed = undecided.without(child.missed).without(child.wrong).without(unsettled);
-        if (isDisputed && !disputed.isEmpty()) {
+        disputed = isDisputed ? disputed : disputed.within(matches.checked);
+        if (!disputed.isEmpty()) {
             disputed.runs().forEach(run -> ledger.setDamaged(voter, run.first(), run.end(), true));
-            voter.report(
-                    "took part in a vote without a winner, on %d bytes at offset %d".formatted(end - offset, offset));
+            voter.report((isDisputed ? "took part in a vote without a winner" : "has data with a wrong checksum")
+                    + ", on %d bytes at offset %d".formatted(end - offset, offset));
         }
+    }
+
+    /// Returns where the policy lets a current child be overwritten.
+    private RangeSet repairable() {
+        return switch (policy.repair) {
+            case NOWHERE -> new RangeSet();
+            case PROVEN -> proven;
+            case VOTED -> RangeSet.of(offset, end);
+        };
     }
 
     /// Overwrites the wrong data of a child sparsely, and returns whether it has. The data must read back.
     private boolean rewrite(Findings child, RangeSet settled) throws BlockException {
-        RangeSet allowed = policy.rewrites ? RangeSet.of(offset, end).without(child.missed) : new RangeSet();
-        allowed.addAll(settled.without(child.changed));
-        if (io.settings.writes()) {
-            // Writing a child's own data again overwrites nothing.
-            allowed.addAll(child.cached);
-        }
-        if (policy.resyncs.test(child.voter)) {
+        RangeSet allowed = repairable().without(child.missed);
+        allowed.addAll(settled);
+        if (policy.resyncs) {
             allowed.addAll(child.missed);
             if (readings.isUnreadable(child.voter)) {
                 child.missed.runs().stream()

@@ -2,13 +2,15 @@ package dev.lockstep.block.quorum.vote;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.RangeSet;
+import dev.lockstep.block.RangeSet.Run;
 import dev.lockstep.block.copy.CopyPipeline;
 import dev.lockstep.block.copy.CopyPipeline.Step;
 import java.nio.ByteBuffer;
 import java.util.ArrayList;
 import java.util.List;
 
-/// One pass that copies a child's missed ranges where the current children agree. It leaves the others to a
+/// One pass that copies a child's missed ranges where a checksum confirms the data, or the current children
+/// agree. It leaves the others to a
 /// [Comparison]. One thread at a time uses it.
 public final class Fill {
     private final ChildIo io;
@@ -55,12 +57,23 @@ public final class Fill {
     private List<Voter> current(List<Voter> working, long first, long end) {
         List<Voter> plain = io.ledger.plainVoters(first, end);
         boolean isContested = io.ledger.query(() -> io.ledger.voters().stream().anyMatch(Voter::isChanged));
-        boolean areEnough = working.size() >= io.settings.threshold() && working.containsAll(plain);
+        boolean areEnough = io.reachThreshold(working) && working.containsAll(plain);
         return areEnough && !isContested && end <= io.ledger.size() ? plain : List.of();
+    }
+
+    /// Whether the agreement of some children establishes a checksum: they are two, or no other is current.
+    private boolean areWitnessesEnough(List<Voter> current, long first, long end) {
+        boolean areAll = io.ledger
+                        .missedBy(it -> !current.contains(it), RangeSet.of(first, end))
+                        .count()
+                == end - first;
+        return (current.size() > 1 || areAll)
+                && io.ledger.checks.checkedRanges(first, end).isEmpty();
     }
 
     private boolean copy(List<Voter> working, long first, long end, boolean isBlank) {
         int length = (int) (end - first);
+        io.checksums.makeRoom();
         try (var _ = io.locks.shared(first, length)) {
             List<Voter> current = current(working, first, end);
             // Another child that is current in a part of the chunk has a vote there.
@@ -69,14 +82,27 @@ public final class Fill {
                 return false;
             }
             boolean compares = !isBlank && !target.hasStaleCache;
-            // A copy from one of several children would give its rot a majority.
-            List<Voter> asked = new ArrayList<>(current);
+            boolean isAligned = Comparison.wholePages(new Run(first, end)).equals(new Run(first, end))
+                    || (first % Comparison.PAGE_BYTES == 0 && end == io.ledger.size());
+            if (!isAligned && io.checksums.isEnabled()) {
+                return false;
+            }
+            int[] expected = io.checksums.expected(first, length, true);
+            // Without a checksum, a copy from one of several children would give its rot a majority.
+            List<Voter> sources =
+                    expected == null ? current : List.of(ReadOrder.of(current).getFirst());
+            List<Voter> asked = new ArrayList<>(sources);
             asked.addAll(compares ? List.of(target) : List.of());
             try (Readings readings = Readings.read(io, asked, 1, first, length)) {
-                ByteBuffer data = readings.unanimous(current, length);
+                ByteBuffer data = readings.unanimous(sources, length);
                 ByteBuffer own = readings.of(target, 0, length);
-                if (data == null || (compares && own == null)) {
+                if (data == null
+                        || (compares && own == null)
+                        || (expected != null && !ChecksumTable.matches(expected, data))) {
                     return false;
+                }
+                if (expected == null && areWitnessesEnough(current, first, end)) {
+                    io.checksums.record(first, end, data);
                 }
                 RangeSet wrong = own == null ? unheld : Comparison.differences(own, data, first);
                 var ballot = io.rewrite(target, wrong, first, data, isBlank, null);

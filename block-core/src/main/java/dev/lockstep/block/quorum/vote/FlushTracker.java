@@ -119,6 +119,11 @@ public final class FlushTracker {
         voter.lostAt = ledger.voters().size() > 1 ? losses.incrementAndGet() : 0;
         if (!lost.isEmpty()) {
             ledger.miss(voter, lost);
+            ledger.diverge();
+            if (ledger.checks.isEnabled()) {
+                // Where the child stays current, the checksums may be those of writes that no child has any more.
+                ledger.checks.uncheck(lost.without(voter.missed));
+            }
         }
         voter.unflushed.set(0, RegionSet.copyOf(lost.without(voter.missed)));
         return voter.unflushed.getFirst().isEmpty();

@@ -35,7 +35,7 @@ public final class Ledger {
 
     private static final int DAMAGED_RUNS_MAX = 2048;
     private static final int UNSETTLED_BYTES_MAX = 2048 * RegionSet.RUN_BYTES;
-    private static final int EXCUSED_BYTES_MAX = 1024 * RegionSet.RUN_BYTES;
+    private static final int EXCUSED_BYTES_MAX = 512 * RegionSet.RUN_BYTES;
     private static final int RECENT_WRITES = 16;
 
     /// Each new mark costs a sync, so a child that misses more writes than this is marked by whole regions.
@@ -45,6 +45,8 @@ public final class Ledger {
     private final ReentrantLock lock = new ReentrantLock();
 
     public final FlushTracker flushes = new FlushTracker(this, lock.newCondition());
+
+    public final ChecksumLedger checks;
 
     private final RegionSet unsettled = new RegionSet();
     /// Offset n is that of a write up to 2^(n+1) writes ago, so that some are new and some are old.
@@ -57,9 +59,14 @@ public final class Ledger {
 
     private final AtomicLong marks = new AtomicLong();
     private final AtomicLong changes = new AtomicLong();
+    private final AtomicLong divergences = new AtomicLong();
     private volatile List<Voter> all = List.of();
     private volatile List<Voter> voters = List.of();
     private volatile long size;
+
+    Ledger(ServerState server) {
+        checks = new ChecksumLedger(this, server);
+    }
 
     /// Returns all children, in the order in which they are read.
     public List<Voter> all() {
@@ -69,6 +76,16 @@ public final class Ledger {
     /// Returns the children that are not write-only.
     public List<Voter> voters() {
         return voters;
+    }
+
+    /// Returns the children that count for the threshold, including the write-only ones.
+    public List<Voter> members() {
+        return all.stream().filter(Voter::isMember).toList();
+    }
+
+    /// Returns the number of members that are not write-only.
+    public int voterCount() {
+        return (int) voters.stream().filter(Voter::isMember).count();
     }
 
     public List<Voter> working() {
@@ -93,7 +110,9 @@ public final class Ledger {
 
     public void setSize(long bytes) {
         update(() -> {
+            long before = size;
             size = bytes;
+            checks.resize(before, bytes);
             RangeSet beyond = RangeSet.of(bytes, Long.MAX_VALUE);
             unsettled.removeAll(beyond);
             for (Voter voter : all) {
@@ -107,6 +126,17 @@ public final class Ledger {
     /// Counts the changes that must be stored before a request that depends on them completes.
     long marks() {
         return marks.get();
+    }
+
+    /// Counts the times that some children have come to lack acknowledged writes. The history has this number, so a
+    /// run in which no client writes conflicts with no other.
+    long divergences() {
+        return divergences.get();
+    }
+
+    /// Adds to the [#divergences].
+    public void diverge() {
+        mark(divergences::incrementAndGet);
     }
 
     /// Counts all changes of the record.
@@ -160,6 +190,9 @@ public final class Ledger {
                 unsettled.addAll(ranges.within(0, size));
                 limit(unsettled, UNSETTLED_BYTES_MAX);
             }
+            if (checks.isEnabled()) {
+                checks.uncheck(ranges);
+            }
         });
     }
 
@@ -175,7 +208,7 @@ public final class Ledger {
     }
 
     /// Widens some ranges until their stored size is within a limit.
-    private void limit(RegionSet ranges, int storedBytes) {
+    void limit(RegionSet ranges, int storedBytes) {
         boolean shrinks = true;
         while (shrinks && ranges.storedBytes() > storedBytes) {
             shrinks = ranges.shrink(size, UnaryOperator.identity());
@@ -235,7 +268,7 @@ public final class Ledger {
             boolean isHeld = false;
             boolean isMissed = false;
             for (Voter voter : voters) {
-                isHeld |= hasWrite.test(voter) && !voter.missed.intersects(first, end);
+                isHeld |= voter.isMember() && hasWrite.test(voter) && !voter.missed.intersects(first, end);
                 isMissed |= !hasWrite.test(voter);
             }
             if (!isHeld || (isMissed && missedBytes() >= MISSED_BYTES_MAX)) {
@@ -264,7 +297,12 @@ public final class Ledger {
 
     private void missWrite(Voter voter, long first, long end) {
         excuse(voter, RangeSet.of(first, end));
-        if (RangeSet.of(first, end).without(voter.missed).isEmpty()) {
+        boolean isKnown = RangeSet.of(first, end).without(voter.missed).isEmpty();
+        if (!isKnown || !voter.hasMissedWrite) {
+            voter.hasMissedWrite = true;
+            diverge();
+        }
+        if (isKnown) {
             return;
         }
         mark(() -> voter.missed.add(first, end));
@@ -310,14 +348,12 @@ public final class Ledger {
 
     /// Takes the vote from a child until it has been compared. What is known to be wrong with it explains differences.
     ///
-    /// @param keepsUnique whether it stays current where no other child is current and undamaged
-    public void distrust(Voter voter, boolean keepsUnique) {
+    /// @param kept where it stays current
+    public void distrust(Voter voter, RangeSet kept) {
         mark(() -> {
             RangeSet known = RegionSet.copyOf(Objects.requireNonNullElse(voter.excused, voter.missed));
             known.addAll(voter.damaged);
-            RangeSet disk = RangeSet.of(0, size);
-            RangeSet kept = keepsUnique ? lackedBy(it -> !it.equals(voter), disk) : new RangeSet();
-            voter.missed.addAll(disk.without(kept));
+            voter.missed.addAll(RangeSet.of(0, size).without(kept));
             voter.damaged.removeAll(voter.missed);
             voter.excused = voter.missed.isEmpty() ? null : new RegionSet();
             excuse(voter, known);
@@ -331,6 +367,7 @@ public final class Ledger {
             voter.image = new ChildImage(image.place(), image.version().withoutTime());
             voter.length = voter.gate().size();
             voter.wasAdmitted = true;
+            voter.hasMissedWrite = false;
             excluded.remove(Long.valueOf(image.digest()));
         });
     }
@@ -455,7 +492,7 @@ public final class Ledger {
                 && voters.stream().flatMap(it -> it.unflushed.stream()).noneMatch(it -> it.intersects(first, end)));
     }
 
-    private RangeSet copyWithinDisk(RegionSet ranges) {
+    RangeSet copyWithinDisk(RegionSet ranges) {
         RangeSet copy = RegionSet.copyOf(ranges);
         copy.remove(size, Long.MAX_VALUE);
         return copy;
@@ -491,6 +528,8 @@ public final class Ledger {
                                 it.excused == null ? null : copyWithinDisk(it.excused),
                                 it.damaged.within(0, size)))
                         .toList(),
-                List.copyOf(excluded)));
+                List.copyOf(excluded),
+                checks.extension(
+                        voters.stream().flatMap(it -> it.succession().stream()).toList())));
     }
 }

@@ -9,7 +9,7 @@ import java.nio.ByteBuffer;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Optional;
-import java.util.stream.IntStream;
+import java.util.function.ObjLongConsumer;
 import org.jspecify.annotations.Nullable;
 
 /// What some children have returned for one range. Closing it frees the buffers.
@@ -42,12 +42,27 @@ public final class Readings implements AutoCloseable {
 
     /// Reads a range. The others can time out once `enough` children have answered.
     public static Readings read(ChildIo io, List<Voter> asked, int enough, long offset, int length) {
-        List<ByteBuffer> buffers =
-                asked.stream().map(_ -> ChildIo.BUFFERS.take(length)).toList();
-        List<PageCache.Reading> reads = IntStream.range(0, asked.size())
-                .mapToObj(it -> PageCache.inheriting(
-                        () -> asked.get(it).gate().read(offset, buffers.get(it).duplicate())))
-                .toList();
+        return read(io, asked, enough, offset, length, (_, _) -> {});
+    }
+
+    /// Reads as [#read] does, and notes how long each child takes.
+    public static Readings timed(ChildIo io, List<Voter> asked, int enough, long offset, int length) {
+        return read(io, asked, enough, offset, length, Voter::noteRead);
+    }
+
+    private static Readings read(
+            ChildIo io, List<Voter> asked, int enough, long offset, int length, ObjLongConsumer<Voter> times) {
+        List<ByteBuffer> buffers = new ArrayList<>(asked.size());
+        List<PageCache.Reading> reads = new ArrayList<>(asked.size());
+        for (Voter voter : asked) {
+            ByteBuffer buffer = ChildIo.BUFFERS.take(length);
+            buffers.add(buffer);
+            reads.add(PageCache.inheriting(() -> {
+                long began = System.nanoTime();
+                voter.gate().read(offset, buffer.duplicate());
+                times.accept(voter, System.nanoTime() - began);
+            }));
+        }
         Ballot.Call<Voter> call = (index, _) -> reads.get(index).run();
         return new Readings(asked, buffers, io.hold(asked, enough, Operation.READ, offset, length, call));
     }
@@ -71,7 +86,7 @@ public final class Readings implements AutoCloseable {
     }
 
     /// Whether a child has failed as it does for a bad sector, which a write may repair.
-    boolean isUnreadable(Voter voter) {
+    public boolean isUnreadable(Voter voter) {
         BlockException failure = failure(voter);
         return failure != null && failure.kind() == Kind.IO && voter.isOnline();
     }
@@ -84,7 +99,10 @@ public final class Readings implements AutoCloseable {
 
     /// Returns the error if children have failed, and fewer than a number have answered.
     public Optional<BlockException> shortage(int needed) {
-        return ballot == null || ballot.succeeded().size() >= needed ? Optional.empty() : ballot.mostCommonFailure();
+        return ballot == null
+                        || ballot.succeeded().stream().filter(Voter::isMember).count() >= needed
+                ? Optional.empty()
+                : ballot.mostCommonFailure();
     }
 
     @Override

@@ -5,19 +5,23 @@ import org.jspecify.annotations.Nullable;
 
 /// The settings that the vote and the admission depend on. The option of the same name explains each.
 ///
-/// @param votes whether reads ask all children, and not only the first
+/// @param votes whether a read that no checksum confirms asks all children, and not only the first
 /// @param writes whether the quorum may change its children and its state
 public record Settings(
         int threshold,
         boolean votes,
         boolean blkverify,
         boolean writes,
-        boolean resyncs,
         Duration ioTimeout,
         boolean keepsState,
         @Nullable String preferred) {
     /// Whether any two sets of children that reach the threshold have a child in common.
     public boolean isMajorityOf(int children) {
         return threshold > children / 2;
+    }
+
+    /// Returns how many children must respond for a read.
+    public int readThreshold() {
+        return votes ? threshold : 1;
     }
 }

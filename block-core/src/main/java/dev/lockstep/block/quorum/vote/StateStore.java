@@ -11,13 +11,13 @@ import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.Flusher;
-import dev.lockstep.block.file.ImageSite;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.intent.WriteIntentBitmap;
 import dev.lockstep.block.intent.WriteIntentFile;
 import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.block.quorum.state.Ballot;
 import dev.lockstep.block.quorum.state.StateCopy;
+import dev.lockstep.block.quorum.state.StateExtension;
 import dev.lockstep.block.quorum.state.StateLayout;
 import dev.lockstep.block.quorum.state.StateRecord;
 import java.nio.ByteBuffer;
@@ -43,14 +43,16 @@ public final class StateStore {
 
     private final Settings settings;
     private final Ledger ledger;
+    private final ChecksumTable checksums;
     private final Flusher flusher = Flusher.retrying(this::sync);
     private final long run = UUID.randomUUID().getLeastSignificantBits();
     private final AtomicBoolean isRepairing = new AtomicBoolean();
-    private final AtomicBoolean hasWarned = new AtomicBoolean();
     private final AtomicLong sweptWrites = new AtomicLong();
 
     /// The files that hung when they were to be closed.
     private final Set<StateCopy> unclosed = ConcurrentHashMap.newKeySet();
+
+    public final ServerState server;
 
     /// The file that the option `state` names.
     public final @Nullable StateCopy named;
@@ -59,20 +61,35 @@ public final class StateStore {
 
     /// The last record that was loaded or written.
     private volatile StateRecord last = new StateRecord(
-            UUID.randomUUID(), 0, false, 0, 0, List.of(), List.of(), List.of(), new RangeSet(), List.of(), List.of());
+            UUID.randomUUID(),
+            0,
+            false,
+            0,
+            0,
+            List.of(),
+            List.of(),
+            List.of(),
+            new RangeSet(),
+            List.of(),
+            List.of(),
+            StateExtension.NONE);
 
     /// The number of children in the record that was loaded.
     private volatile int childrenBefore;
 
     private volatile boolean inUse = true;
     private volatile boolean isClosed;
+    private volatile boolean hasTriedServerFile;
     private volatile long storedMarks;
+    private volatile long storedSize;
     private volatile long storedChanges = -1;
 
-    StateStore(Settings settings, Ledger ledger, @Nullable ImageSite namedSite) {
+    StateStore(Settings settings, Ledger ledger, ChecksumTable checksums, ServerState server) {
         this.settings = settings;
         this.ledger = ledger;
-        named = namedSite == null ? null : new StateCopy(namedSite, "");
+        this.checksums = checksums;
+        this.server = server;
+        named = server.isNamed ? server.copy : null;
     }
 
     /// The bitmap's file in memory. A flush copies its changes to the state files.
@@ -118,28 +135,17 @@ public final class StateStore {
     public void resume(StateRecord record, long sequence, boolean isCopy) {
         last = ledger.record(
                 isCopy ? last.quorum() : record.quorum(), sequence, false, 0, record.history(), record.minority());
-        childrenBefore = record.children().size();
+        childrenBefore = record.memberCount();
     }
 
     public boolean isStarted() {
         return bitmap != null;
     }
 
-    /// Whether the quorum has state files, and can continue without all of them.
-    public boolean isOptional() {
-        return !copies().isEmpty() && requiredCopies(copies().size()) == 0;
-    }
-
-    /// Warns if a start without the state would find a larger disk. Such a run leaves no trace in the record.
-    public void warnOfSurplus() {
-        Stream<Voter> stateless = ledger.voters().stream().filter(it -> it.copy == null);
-        long least = stateless.mapToLong(it -> it.length).min().orElse(0);
-        if (isOptional() && least > ledger.size()) {
-            ChildIo.LOG.warn(
-                    ("only %1$s records that the disk has %2$d bytes. A start without that drive takes the other children's %3$d bytes, and its return hides all writes beyond the recorded size. "
-                                    + "If that has happened, stop the server, and run `lockstep img resize -f raw QUORUM %3$d` and `lockstep quorum verify --repair QUORUM`. To prevent it, name a file on another drive with the option `state`")
-                            .formatted(copies().getFirst(), ledger.size(), least));
-        }
+    /// Whether a child gets a state file if it has a place for one. The named file takes the place of those on this
+    /// host, but an export needs its own to keep a second server out.
+    public boolean givesCopyTo(Voter voter) {
+        return ledger.voters().size() > 1 && (named == null || voter.source.file() == null);
     }
 
     /// Closes a child's state file, and gives it another or none. No write may be in flight.
@@ -153,27 +159,51 @@ public final class StateStore {
             voter.copy = null;
             close(previous);
         }
+        if (next == null) {
+            ledger.checks.outdateAll(voter.checksums);
+        }
         // One file can be two children.
         voter.copy = next == null || copies().stream().anyMatch(next::hasNameOf) ? null : next;
     }
 
-    /// Opens the files of the children that have none open, and stores the state. No write may be in flight.
+    /// Opens the checksums of some files for reading. A file that fails has none until it is opened for writing.
+    public void openChecksums(List<StateCopy> copies) {
+        forEach(
+                copies.stream().filter(it -> it.holdsChecksums).toList(),
+                it -> it.probe(settings.ioTimeout(), it::openChecksums));
+    }
+
+    /// Opens the files that are not open, and stores the state. No write may be in flight.
     public void start() throws BlockException {
         if (!settings.writes()) {
+            openChecksums(reachableCopies().stream()
+                    .filter(it -> checksums.isEnabled() && it.checksums() == null)
+                    .toList());
             return;
         }
         if (!copies().isEmpty()) {
             openCopies();
         }
-        List<StateCopy> copies = copies();
-        boolean isExposed = copies.isEmpty() || (copies.size() == 1 && named == null && requiredCopies(1) > 0);
-        if (isExposed && settings.keepsState() && ledger.voters().size() > 1 && !hasWarned.getAndSet(true)) {
-            ChildIo.LOG.warn(
-                    copies.isEmpty()
-                            ? "the quorum has no place for its state, so a restart forgets which writes a child has missed. Name a file with the option `state`"
-                            : "the quorum's only state file is %s, so writes fail if that drive does. Name a file on another drive with the option `state`"
-                                    .formatted(copies.getFirst()));
+        // The files of the children come first, because their locks show whether another server is running.
+        if (needsServerFile()) {
+            createServerFile();
         }
+        if (isStarted()) {
+            StateCopy own = server.copy;
+            if (own != null && !own.holdsChecksums && needsServerChecksums()) {
+                ledger.checks.outdateAll(server.checksums);
+                own.holdsChecksums = true;
+            }
+            checksums.enableIfOpen();
+            storedChanges = -1;
+            flusher.flush();
+            linkServerFile();
+        }
+    }
+
+    /// Lets the next start find the server's file by the names of the present children.
+    public void linkServerFile() {
+        server.link(ledger.voters(), settings.ioTimeout());
     }
 
     private void openCopies() throws BlockException {
@@ -190,7 +220,11 @@ public final class StateStore {
         for (StateCopy copy : reachableCopies()) {
             BlockException failure = copy.offline;
             Voter voter = childOf(copy).orElse(null);
-            if (failure != null && (copy.equals(named) || FileErrors.isLockConflict(failure))) {
+            boolean isSpare = voter == null && named == null && copies().size() > 1;
+            if (failure != null && isSpare && !hasTriedServerFile) {
+                // The file is another user's, or that of a deposed server on this host.
+                server.copy = null;
+            } else if (failure != null && !isSpare && (voter == null || FileErrors.isLockConflict(failure))) {
                 throw new BlockException(
                         failure.kind(), "cannot open the quorum's state: " + failure.getMessage(), failure);
             } else if (failure != null && copy.isOptional && voter != null) {
@@ -199,8 +233,46 @@ public final class StateStore {
             }
             copy.isOptional = false;
         }
-        storedChanges = -1;
-        flusher.flush();
+        hasTriedServerFile |= server.copy != null;
+    }
+
+    private boolean needsServerFile() {
+        return server.copy == null
+                && !hasTriedServerFile
+                && settings.keepsState()
+                && ledger.voters().size() > 1;
+    }
+
+    /// Creates the server's own file. The quorum can do without that only if a child has one.
+    private void createServerFile() throws BlockException {
+        hasTriedServerFile = true;
+        try {
+            if (server.create(ledger.voters(), settings.ioTimeout())) {
+                openCopies();
+                BlockException failure = Objects.requireNonNull(server.copy).offline;
+                if (failure != null) {
+                    throw failure;
+                }
+            }
+        } catch (BlockException e) {
+            server.copy = null;
+            String problem =
+                    "cannot store the quorum's state in %s: %s. Set LOCKSTEP_STATE_DIR to a writable directory, or name a file with the option `state`"
+                            .formatted(server.host.directories().getFirst(), e.getMessage());
+            if (copies().isEmpty()) {
+                throw new BlockException(e.kind(), problem, e);
+            }
+            ChildIo.LOG.warn("{}", problem);
+        }
+    }
+
+    /// The checksums take a thousandth of the disk, which the system's drive may not have. The server keeps them only
+    /// if the children cannot keep two copies, and never as the only trace of the plain text of encrypted children.
+    private boolean needsServerChecksums() {
+        long held = ledger.voters().stream()
+                .filter(it -> Stream.ofNullable(it.copy).anyMatch(copy -> copy.holdsChecksums || !it.isAttached))
+                .count();
+        return held < 2 && ledger.voters().stream().anyMatch(it -> it.isAttached && !it.isEncrypted);
     }
 
     /// Waits up to the time-out for calls of the upkeep, which keep a removed child's file locked against its
@@ -216,14 +288,15 @@ public final class StateStore {
 
     public List<StateCopy> copies() {
         return Stream.concat(
-                        Stream.ofNullable(named), ledger.voters().stream().flatMap(it -> Stream.ofNullable(it.copy)))
+                        Stream.ofNullable(server.copy),
+                        ledger.voters().stream().flatMap(it -> Stream.ofNullable(it.copy)))
                 .toList();
     }
 
     /// Returns the copies that may be opened. The directory of a missing child may be an empty mount point.
     private List<StateCopy> reachableCopies() {
         return Stream.concat(
-                        Stream.ofNullable(named),
+                        Stream.ofNullable(server.copy),
                         ledger.voters().stream().filter(it -> it.isAttached).flatMap(it -> Stream.ofNullable(it.copy)))
                 .toList();
     }
@@ -258,6 +331,15 @@ public final class StateStore {
         }
     }
 
+    /// Returns once the size of the disk is stored too. A successor may find only children that are larger, and
+    /// would cut off what was written beyond the recorded size.
+    public void storeSize() throws BlockException {
+        if (isStarted() && storedSize < ledger.size()) {
+            ledger.mark(() -> {});
+        }
+        storeMarks();
+    }
+
     /// Stores any change, and brings failed or deleted files up to date.
     public void refresh() {
         unclosed.forEach(this::close);
@@ -274,8 +356,9 @@ public final class StateStore {
         }
     }
 
-    /// Clears the marks of the regions that are flushed, and have not been written since the last call. After writes,
-    /// it also advances the sequence number, which shows a child whose host is later rolled back to a snapshot.
+    /// Clears the marks of the regions that are flushed with their checksums, and have not been written since the last
+    /// call. After writes, it also advances the sequence number, which shows a child whose host is later rolled
+    /// back to a snapshot.
     public void sweep(RangeLock locks) throws BlockException {
         Bitmap started = bitmap;
         if (started == null) {
@@ -291,15 +374,19 @@ public final class StateStore {
         for (long region = intents.nextMarked(0); region < intents.regions(); region = intents.nextMarked(region + 1)) {
             long offset = region * WriteIntentFile.REGION_BYTES;
             try (RangeLock.@Nullable Hold hold = locks.tryShared(offset, WriteIntentFile.REGION_BYTES)) {
-                if (hold != null
-                        && intents.isIdle(region)
-                        && ledger.isAtRest(offset, offset + WriteIntentFile.REGION_BYTES)
-                        && storedMarks >= ledger.marks()) {
+                if (hold != null && intents.isIdle(region) && needsNoMark(offset)) {
                     intents.clear(region);
                 }
             }
         }
         intents.flush();
+    }
+
+    /// Whether the stored state would describe a region correctly after a crash.
+    private boolean needsNoMark(long offset) {
+        long end = offset + WriteIntentFile.REGION_BYTES;
+        boolean isDurable = ledger.isAtRest(offset, end) && checksums.isDurable(offset, end);
+        return isDurable && storedMarks >= ledger.marks() && storedChanges >= ledger.checks.neededChanges();
     }
 
     private void reopenCopies(Bitmap started) {
@@ -343,12 +430,18 @@ public final class StateStore {
         }
     }
 
-    /// Returns how many files a store must reach: a majority, but no more than the children that reach the threshold
-    /// are sure to have. None is needed only if a vote would find an outdated child anyway.
-    public int requiredCopies(int copies) {
-        int children = ledger.voters().size();
-        int least = named == null && settings.votes() && settings.isMajorityOf(children) ? 0 : 1;
-        return copies == 0 ? 0 : Math.clamp((long) settings.threshold() - children + copies, least, copies / 2 + 1);
+    /// Decides which files count for a store, and returns how many of those it must reach.
+    ///
+    /// Another host finds only the files of the members, so a store needs a majority of those, but no more than the
+    /// members that reach the threshold are sure to have. If that is none, any file will do.
+    private int countCopies(List<StateCopy> all) {
+        List<Voter> members = ledger.voters().stream().filter(Voter::isMember).toList();
+        List<StateCopy> theirs =
+                members.stream().flatMap(it -> Stream.ofNullable(it.copy)).toList();
+        int required = Math.min(settings.threshold() - members.size() + theirs.size(), theirs.size() / 2 + 1);
+        boolean anyCounts = required <= 0 || theirs.isEmpty();
+        all.forEach(it -> it.isCounted = theirs.contains(it) || (anyCounts && it.equals(server.copy)));
+        return anyCounts ? Math.min(1, all.size()) : required;
     }
 
     private @Nullable Void sync() throws BlockException {
@@ -361,7 +454,8 @@ public final class StateStore {
         boolean isWhole = online.stream().anyMatch(copy -> !copy.isCurrent);
         long marks = ledger.marks();
         long changes = ledger.changes();
-        StateRecord record = isWhole || changes != storedChanges ? nextRecord(marks) : null;
+        long size = ledger.size();
+        StateRecord record = isWhole || changes != storedChanges ? nextRecord() : null;
         ClusterBitmap changed = started.changedPages;
         long first = isWhole ? 0 : changed.nextSet(0) % changed.size();
         long end = isWhole ? changed.size() : first + 1;
@@ -370,14 +464,19 @@ public final class StateStore {
             end = Math.max(end, page + 1);
         }
         ByteBuffer pages = StateLayout.read(started, first * PAGE_BYTES, Math.toIntExact((end - first) * PAGE_BYTES));
-        int required = requiredCopies(all.size());
+        int required = countCopies(all);
         Ballot<StateCopy> ballot = Ballot.hold(
                 online,
                 required,
                 settings.ioTimeout(),
-                copy -> childOf(copy).filter(Voter::isOverdue).isPresent(),
+                copy -> childOf(copy)
+                        .filter(it -> it.isOverdue() || it.checksums.isOverdue())
+                        .isPresent(),
                 () -> {},
-                (_, copy) -> copy.write(record, childOf(copy).map(it -> it.id).orElse(0L), first * PAGE_BYTES, pages));
+                (_, copy) -> {
+                    long self = childOf(copy).map(it -> it.id).orElse(server.id);
+                    copy.write(record, self, copy.equals(server.copy), first * PAGE_BYTES, pages);
+                });
         for (int index = 0; index < online.size(); index++) {
             BlockException failure = ballot.failure(index);
             StateCopy copy = online.get(index);
@@ -392,14 +491,18 @@ public final class StateStore {
                 childOf(copy).ifPresent(it -> it.stored = record.sequence());
             }
         }
-        if (ballot.succeeded().size() < required) {
+        if (ballot.succeeded().stream().filter(StateCopy::counts).count() < required) {
             throw new BlockException(
                     Kind.IO,
                     "the quorum's state must be stored in %d of the files %s: %s"
-                            .formatted(required, all, String.join("; ", problems())));
+                            .formatted(
+                                    required,
+                                    all.stream().filter(StateCopy::counts).toList(),
+                                    String.join("; ", problems())));
         }
         storedMarks = marks;
         storedChanges = changes;
+        storedSize = record == null ? storedSize : Math.min(size, record.size());
         return null;
     }
 
@@ -407,7 +510,9 @@ public final class StateStore {
         return ledger.voters().stream().filter(it -> copy.equals(it.copy)).findFirst();
     }
 
-    private StateRecord nextRecord(long marks) {
+    private StateRecord nextRecord() {
+        // The caller has read the marks before, so a store that covers a divergence also counts it.
+        long marks = ledger.divergences();
         List<StateRecord.Generation> history = new ArrayList<>(last.history());
         if (marks > 0) {
             history.removeIf(it -> it.run() == run);
@@ -416,9 +521,7 @@ public final class StateStore {
         if (history.size() > StateRecord.HISTORY_MAX) {
             history.removeFirst();
         }
-        boolean isMinority = marks > 0
-                && !settings.isMajorityOf(
-                        Math.max(childrenBefore, ledger.voters().size()));
+        boolean isMinority = marks > 0 && !settings.isMajorityOf(Math.max(childrenBefore, ledger.voterCount()));
         last = ledger.record(
                 last.quorum(),
                 last.sequence() + 1,

@@ -2,86 +2,75 @@ package dev.lockstep.block.quorum.vote;
 
 import dev.lockstep.block.Zeroes;
 import java.nio.ByteBuffer;
-import java.util.ArrayList;
 import java.util.Collections;
 import java.util.Comparator;
 import java.util.List;
-import java.util.function.Predicate;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
-/// The outcome of the vote on one sector.
+/// The decision on one sector. `docs/design/quorum.md` has the same rules.
 ///
-/// @param winner the index of the copy with the right data; -1 if there is none
+/// @param content the right data; null if there is none
+/// @param isProven whether it has the block's checksum
 /// @param mayRead whether a client may receive that data
 /// @param mayOverwrite whether the evidence is strong enough to overwrite the other copies
-record Verdict(int winner, boolean mayRead, boolean mayOverwrite) {
-    /// What the state shows about a copy.
-    enum Standing {
-        /// It has every acknowledged write.
-        CURRENT,
-        /// It may lack a write.
-        OUTDATED,
-        /// Another program has exchanged or modified its image.
-        CHANGED
-    }
+record Verdict(@Nullable ByteBuffer content, boolean isProven, boolean mayRead, boolean mayOverwrite) {
+    private static final Verdict NONE = new Verdict(null, false, false, false);
 
+    /// One child's version of the sector.
+    ///
+    /// @param isCurrent whether the child has every acknowledged write there
     /// @param content null if the copy was not read
-    record Copy(Standing standing, @Nullable ByteBuffer content) {}
+    /// @param matches whether its block has the stored checksum
+    record Copy(boolean isCurrent, @Nullable ByteBuffer content, boolean matches) {}
 
-    /// Decides among the copies of all children.
+    /// What the state shows about the sector.
     ///
-    /// Current copies vote. The others can confirm the winner, which shows that they lack nothing there, and the
-    /// changed ones break a tie. A changed copy also votes if a majority has its content, and the range is
-    /// unsettled or no current copy has answered.
-    /// The threshold falls to the number of current copies, unless the changed ones could have been used as a
-    /// quorum of their own. A current copy that has not answered still counts against overwriting one that has.
-    ///
-    /// @param replicas the number of write-only children, which count towards the threshold but have no copy
+    /// @param isChecked whether its checksum is valid
     /// @param isUnsettled whether the version of any current copy is valid
     /// @param hasState whether interrupted writes are known, so that any other tie means rot and cannot be read
-    static Verdict of(List<Copy> copies, Settings settings, int replicas, boolean isUnsettled, boolean hasState) {
-        List<ByteBuffer> answers = contents(copies, _ -> true);
-        List<ByteBuffer> notOutdated = contents(copies, it -> it != Standing.OUTDATED);
-        // Unless each write reaches most copies, a majority can lack one that the state does not record yet.
-        boolean isUndecided = settings.threshold() - replicas > copies.size() / 2
-                && (isUnsettled || contents(copies, Standing.CURRENT::equals).isEmpty());
-        // At a crash, a changed copy can lack such a write too, and a blank child would confirm it.
-        List<ByteBuffer> witnesses = isUnsettled ? notOutdated : answers;
-        List<@Nullable ByteBuffer> votes = new ArrayList<>();
-        int current = 0;
-        int changed = 0;
-        for (Copy copy : copies) {
-            boolean isConfirmed = isUndecided && Collections.frequency(witnesses, copy.content) > copies.size() / 2;
-            boolean hasVote = copy.standing == Standing.CURRENT || (copy.standing == Standing.CHANGED && isConfirmed);
-            votes.add(hasVote ? copy.content : null);
-            current += hasVote ? 1 : 0;
-            changed += copy.standing == Standing.CHANGED && !hasVote && !isUnsettled ? 1 : 0;
-        }
-        List<ByteBuffer> cast = votes.stream().flatMap(Stream::ofNullable).toList();
-        if (cast.isEmpty()) {
-            return new Verdict(-1, false, false);
-        }
-        ByteBuffer content = mostConfirmed(cast, isUnsettled || changed > 0 ? answers : List.of());
-        int won = Collections.frequency(cast, content);
-        int support = Collections.frequency(answers, content) + (isUnsettled ? cast.size() - won : 0);
-        boolean isClear = isUnsettled || leads(cast, content) || (changed > 0 && leads(notOutdated, content));
+    /// @param hasQuorum whether so many children have responded that no other server can have taken over
+    record Facts(boolean isChecked, boolean isUnsettled, boolean hasState, boolean hasQuorum) {}
 
-        boolean isContested = changed >= settings.threshold();
-        int electorate = current + (isContested ? changed : 0);
-        int reachable = electorate - (answers.size() < settings.threshold() ? 0 : current - cast.size());
+    /// Decides among the copies of all children.
+    static Verdict of(List<Copy> copies, Settings settings, Facts facts) {
+        List<ByteBuffer> answers = contents(copies.stream());
+        for (Copy copy : copies) {
+            if (copy.matches && (facts.isChecked || (copy.isCurrent && !isOutnumbered(answers, copy)))) {
+                return new Verdict(copy.content, true, facts.hasQuorum, true);
+            }
+        }
+        List<ByteBuffer> votes = contents(copies.stream().filter(Copy::isCurrent));
+        if (votes.isEmpty()) {
+            return NONE;
+        }
+        ByteBuffer content = mostConfirmed(votes, facts.isUnsettled ? answers : List.of());
+        int won = Collections.frequency(votes, content);
+        if (facts.isChecked && won < 2) {
+            // Only two witnesses outweigh the checksum.
+            return NONE;
+        }
+        int current = (int) copies.stream().filter(Copy::isCurrent).count();
+        int support = Collections.frequency(answers, content) + (facts.isUnsettled ? votes.size() - won : 0);
+        boolean isClear = facts.isUnsettled || leads(votes, content);
+        // The threshold falls to the number of current copies. One that has not answered still counts against
+        // overwriting one that has.
+        int reachable = answers.size() < settings.threshold() ? current : votes.size();
         int toRead = settings.votes() ? Math.min(settings.threshold(), reachable) : 1;
-        int toOverwrite = Math.min(isContested ? electorate : settings.threshold(), electorate / 2 + 1);
-        boolean mayRead = isClear ? support >= toRead : !hasState && won >= toRead;
-        boolean isUndisputed = changed == 0 && won == reachable;
-        return new Verdict(votes.indexOf(content), mayRead, isClear && (support >= toOverwrite || isUndisputed));
+        int toOverwrite = Math.min(settings.threshold(), current / 2 + 1);
+        boolean isEnough = isClear ? support >= toRead : !facts.hasState && won >= toRead;
+        boolean mayOverwrite = isClear && (support >= toOverwrite || won == reachable);
+        return new Verdict(content, false, isEnough && (facts.hasQuorum || !facts.hasState), mayOverwrite);
     }
 
-    private static List<ByteBuffer> contents(List<Copy> copies, Predicate<Standing> isCounted) {
-        return copies.stream()
-                .filter(it -> isCounted.test(it.standing))
-                .flatMap(it -> Stream.ofNullable(it.content))
-                .toList();
+    private static List<ByteBuffer> contents(Stream<Copy> copies) {
+        return copies.flatMap(it -> Stream.ofNullable(it.content)).toList();
+    }
+
+    /// Whether more children have some other content, which another program may have written to them.
+    private static boolean isOutnumbered(List<ByteBuffer> all, Copy copy) {
+        int count = Collections.frequency(all, copy.content);
+        return all.stream().anyMatch(it -> Collections.frequency(all, it) > count);
     }
 
     /// Whether one content occurs more often than any other.

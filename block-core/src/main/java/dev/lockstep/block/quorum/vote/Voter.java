@@ -17,12 +17,14 @@ import dev.lockstep.block.quorum.state.ChildImage;
 import dev.lockstep.block.quorum.state.Participant;
 import dev.lockstep.block.quorum.state.RegionSet;
 import dev.lockstep.block.quorum.state.StateCopy;
+import dev.lockstep.block.quorum.state.StateExtension;
 import dev.lockstep.block.quorum.state.StateRecord;
 import java.io.IOException;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Optional;
 import java.util.UUID;
 import java.util.concurrent.atomic.AtomicLong;
 import org.jspecify.annotations.Nullable;
@@ -44,6 +46,21 @@ public final class Voter extends Participant {
 
     /// Whether a flush has failed since the child was in sync. Linux then still returns the lost data from its cache.
     volatile boolean hasStaleCache;
+
+    /// The member whose place the child takes once it has been filled. Until then it counts for no threshold.
+    /// It is stored, as `former` is; see [StateExtension.Succession].
+    public volatile @Nullable Voter replaces;
+
+    public volatile List<ChildImage> former = List.of();
+
+    /// The copy of the checksums in its state file.
+    public final ChecksumCopy checksums = new ChecksumCopy(this, () -> this.copy);
+
+    /// Whether its data is encrypted on this host or by its server.
+    public volatile boolean isEncrypted;
+
+    /// The average time of its latest reads for clients; 0 before the first.
+    volatile long readNanos;
 
     /// The site of the image when it was last opened; null if it has none.
     public volatile @Nullable ImageSite site;
@@ -96,11 +113,14 @@ public final class Voter extends Participant {
     public final List<RegionSet> unflushed = new ArrayList<>(List.of(new RegionSet()));
 
     /// Null unless `missed` only stands for a comparison that is due. It then has the writes that were really missed.
-    /// Elsewhere, the child's data may also be newer than the others'.
+    /// Any other difference is a fault of the child.
     public @Nullable RegionSet excused;
 
     /// The number of writes that it has missed since it was in sync.
     int misses;
+
+    /// Whether the history has counted a write that the child has missed since it was last admitted.
+    boolean hasMissedWrite;
 
     /// See [Ledger#setbacks].
     long setbacks;
@@ -135,6 +155,14 @@ public final class Voter extends Participant {
         missed.addAll(entry.missed());
         damaged.addAll(entry.damaged());
         excused = entry.excused() == null ? null : RegionSet.copyOf(entry.excused());
+    }
+
+    /// Returns the child's part of the record, unless it was there from the beginning.
+    Optional<StateExtension.Succession> succession() {
+        Voter old = replaces;
+        return old == null && former.isEmpty()
+                ? Optional.empty()
+                : Optional.of(new StateExtension.Succession(id, old == null ? 0 : old.id, former, source.definition()));
     }
 
     public static String placeOf(ChildSource source) {
@@ -239,6 +267,28 @@ public final class Voter extends Participant {
     /// Whether the child is online, and has not failed as a whole.
     public boolean isWorking() {
         return isOnline() && failure == null;
+    }
+
+    /// Whether the child is connected, and no other server can have taken it over.
+    public boolean isInTouch() {
+        StateCopy state = copy;
+        return isOnline() && disconnection() == null && !hasReconnected() && (state == null || state.isLeased());
+    }
+
+    /// Adds the time of a read to the average.
+    public void noteRead(long nanos) {
+        long before = readNanos;
+        readNanos = before == 0 ? nanos : (3 * before + nanos) / 4;
+    }
+
+    /// Whether the child is not the new one of a replacement in progress.
+    public boolean isMember() {
+        return replaces == null;
+    }
+
+    @Override
+    public boolean counts() {
+        return isMember() && !isWriteOnly;
     }
 
     /// Whether the other working children have all the good data of this one.

@@ -8,6 +8,7 @@ import dev.lockstep.block.RangeSet;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.intent.WriteIntentFile;
+import dev.lockstep.block.quorum.state.HostStates;
 import dev.lockstep.block.quorum.state.RegionSet;
 import dev.lockstep.block.quorum.state.StateRecord;
 import java.io.IOException;
@@ -38,7 +39,7 @@ class MissedRangesTest {
     }
 
     private static Ledger ledger(long size) {
-        Ledger ledger = new Ledger();
+        Ledger ledger = new Ledger(new ServerState(new HostStates(List.of()), null, it -> it));
         ledger.setChildren(
                 Stream.of("a", "b").map(it -> new Voter(new MissingChild(it))).toList());
         ledger.setSize(size);
@@ -47,7 +48,7 @@ class MissedRangesTest {
 
     private static StateRecord stored(Ledger ledger) throws IOException {
         return requireNonNull(StateRecord.decode(ledger.record(new UUID(1, 1), 1, true, 0, List.of(), List.of())
-                        .encode(0))
+                        .encode(0, true))
                 .record());
     }
 
@@ -158,11 +159,11 @@ class MissedRangesTest {
     @ParameterizedTest
     @ValueSource(booleans = {false, true})
     void any_number_of_missed_writes_fits_into_the_record(boolean isCompared) throws IOException {
-        Ledger ledger = new Ledger();
+        Ledger ledger = new Ledger(new ServerState(new HostStates(List.of()), null, it -> it));
         ledger.setChildren(List.of(new Voter(new MissingChild("a")), new Voter(new MissingChild("b"))));
         ledger.setSize(1L << 50);
         if (isCompared) {
-            ledger.distrust(ledger.voters().getLast(), false);
+            ledger.distrust(ledger.voters().getLast(), new RangeSet());
         }
         long[] offsets =
                 new Random(Seeds.get()).longs(40_000, 0, ledger.size() - BLOCK).toArray();
@@ -172,7 +173,7 @@ class MissedRangesTest {
 
         StateRecord.Entry entry = requireNonNull(
                         StateRecord.decode(ledger.record(new UUID(1, 1), 1, true, 0, List.of(), List.of())
-                                        .encode(0))
+                                        .encode(0, true))
                                 .record())
                 .children()
                 .getLast();

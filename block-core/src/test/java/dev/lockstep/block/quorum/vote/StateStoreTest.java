@@ -4,6 +4,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.file.ImageSite;
+import dev.lockstep.block.quorum.state.HostStates;
 import dev.lockstep.block.quorum.state.LocalSite;
 import dev.lockstep.block.quorum.state.StateCopy;
 import java.nio.file.Path;
@@ -17,10 +18,11 @@ class StateStoreTest {
     void a_state_file_that_was_busy_at_its_close_does_not_lock_its_successor_out(@TempDir Path directory)
             throws BlockException {
         Voter voter = new Voter(new MissingChild("a"));
-        Ledger ledger = new Ledger();
+        var server = new ServerState(new HostStates(List.of()), null, it -> it);
+        Ledger ledger = new Ledger(server);
         ledger.setChildren(List.of(voter));
-        var settings = new Settings(1, true, false, true, false, Duration.ofMinutes(1), true, null);
-        var store = new StateStore(settings, ledger, null);
+        var settings = new Settings(1, true, false, true, Duration.ofMinutes(1), true, null);
+        var store = new StateStore(settings, ledger, new ChecksumTable(settings, ledger), server);
         ImageSite site = LocalSite.named(directory.resolve("state"), directory);
         StateCopy old = new StateCopy(site, "a");
         voter.isAttached = true;

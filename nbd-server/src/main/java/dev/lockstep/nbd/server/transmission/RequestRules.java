@@ -77,7 +77,7 @@ final class RequestRules {
     /// QEMU 10 omits it.
     long payloadBytes(RequestHeader header) {
         boolean follows = header.type == CMD_WRITE
-                || (hasSite && header.type == SiteCommand.WRITE.code())
+                || (hasSite && SiteCommand.hasPayload(header.type))
                 || (extended && (header.flags & CMD_FLAG_PAYLOAD_LEN) != 0);
         return follows ? header.length : 0;
     }
@@ -95,19 +95,28 @@ final class RequestRules {
     }
 
     private int siteRefusal(SiteCommand command, RequestHeader header) {
-        boolean isWrite = command == SiteCommand.WRITE;
+        boolean isWrite = SiteCommand.hasPayload(header.type);
         int allowed = isWrite ? CMD_FLAG_FUA | (extended ? CMD_FLAG_PAYLOAD_LEN : 0) : 0;
-        boolean hasValidLength = (isWrite || command == SiteCommand.READ)
+        boolean hasValidLength = command.isTransfer()
                 ? header.length > 0 && header.length <= SiteCommand.PAYLOAD_BYTES_MAX
                 : header.length == command.fixedLength();
-        boolean isTooLarge = command == SiteCommand.OPEN_WRITE
-                && Long.compareUnsigned(header.offset, StateLayout.FILE_BYTES_MAX) > 0;
-        if ((header.flags & ~allowed) != 0 || !hasValidLength || isTooLarge) {
+        if ((header.flags & ~allowed) != 0 || !hasValidLength || exceedsStateFile(command, header)) {
             return NbdProtocol.EINVAL;
         }
         return switch (command) {
-            case INSPECT, OPEN_READ, READ, FLUSH, CLOSE -> 0;
-            case CLAIM, OPEN_WRITE, WRITE, DELETE -> (offered & FLAG_READ_ONLY) != 0 ? NbdProtocol.EPERM : 0;
+            case INSPECT, OPEN_READ, READ, READ_CHECKSUMS, FLUSH, CLOSE -> 0;
+            case CLAIM, OPEN_WRITE, WRITE, WRITE_CHECKSUMS, ZERO_CHECKSUMS, DELETE ->
+                (offered & FLAG_READ_ONLY) != 0 ? NbdProtocol.EPERM : 0;
+        };
+    }
+
+    /// Whether a request would store more than the state and the checksums of this export need.
+    private boolean exceedsStateFile(SiteCommand command, RequestHeader header) {
+        long end = Integer.toUnsignedLong((int) header.offset) * SiteCommand.SECTOR_BYTES + header.length;
+        return switch (command) {
+            case OPEN_WRITE -> Long.compareUnsigned(header.offset, StateLayout.FILE_BYTES_MAX) > 0;
+            case WRITE_CHECKSUMS -> end > StateLayout.checksumBytes(size);
+            default -> false;
         };
     }
 

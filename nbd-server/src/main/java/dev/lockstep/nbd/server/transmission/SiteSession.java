@@ -1,5 +1,7 @@
 package dev.lockstep.nbd.server.transmission;
 
+import static dev.lockstep.nbd.SiteCommand.SECTOR_BYTES;
+
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
@@ -7,6 +9,7 @@ import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.ImageSite;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.quorum.state.ChecksumArea;
 import dev.lockstep.block.quorum.state.StateLayout;
 import dev.lockstep.nbd.SiteCommand;
 import io.netty.channel.Channel;
@@ -86,6 +89,9 @@ final class SiteSession {
             switch (command) {
                 case READ -> file(number, at + bytes.remaining()).read(at, bytes);
                 case WRITE -> file(number, at + bytes.remaining()).write(at, bytes, flags);
+                case READ_CHECKSUMS -> checksums(number).read(at * SECTOR_BYTES, bytes);
+                case WRITE_CHECKSUMS -> checksums(number).write(at * SECTOR_BYTES, bytes, flags);
+                case ZERO_CHECKSUMS -> checksums(number).zero(at * SECTOR_BYTES, bytes.getLong(), WriteFlag.UNMAP);
                 case FLUSH -> file(number, 0).flush();
                 case CLOSE -> close(number);
                 default -> executeInTurn(command, offset, bytes);
@@ -109,6 +115,11 @@ final class SiteSession {
         return file.gate;
     }
 
+    /// Returns the checksums of an open file. Their requests pass its gate.
+    private Gate checksums(int number) throws BlockException {
+        return new Gate(new ChecksumArea(file(number, 0)));
+    }
+
     private void executeInTurn(SiteCommand command, long argument, ByteBuffer reply) throws IOException {
         turn.acquireUninterruptibly();
         try {
@@ -119,7 +130,7 @@ final class SiteSession {
             ImageSite.Report report = found == null
                     ? ImageSite.Report.NOTHING
                     : found.inspect(command == SiteCommand.INSPECT && argument == 1);
-            ImageSite site = report.holdsState() ? found : null;
+            ImageSite site = report.has(ImageSite.Trait.STATE) ? found : null;
             if (command == SiteCommand.INSPECT) {
                 SiteCommand.encode(report, reply);
             } else if (command == SiteCommand.OPEN_READ && site == null) {

@@ -411,7 +411,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
             return false;
         }
         Request request = newRequest(length);
-        if (header.type != NbdProtocol.CMD_WRITE && header.type != SiteCommand.WRITE.code()) {
+        if (header.type != NbdProtocol.CMD_WRITE && !SiteCommand.hasPayload(header.type)) {
             slowPath.start(request);
             return true;
         }

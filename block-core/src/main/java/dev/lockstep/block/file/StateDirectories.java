@@ -1,4 +1,4 @@
-package dev.lockstep.image;
+package dev.lockstep.block.file;
 
 import java.nio.file.Path;
 import java.util.List;
@@ -8,7 +8,7 @@ import java.util.stream.Stream;
 /// The directories in which this process keeps records about images.
 public final class StateDirectories {
     /// The directory of the packaged services.
-    static final String SYSTEM = "/var/lib/lockstep";
+    public static final String SYSTEM = "/var/lib/lockstep";
 
     private StateDirectories() {}
 

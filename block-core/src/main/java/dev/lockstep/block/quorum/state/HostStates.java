@@ -1,0 +1,84 @@
+package dev.lockstep.block.quorum.state;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import dev.lockstep.block.DirectorySync;
+import dev.lockstep.block.FileCalls;
+import dev.lockstep.block.file.SideFiles;
+import dev.lockstep.block.file.StateDirectories;
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.List;
+import java.util.UUID;
+
+/// The state files in a host's state directories: that of each block device, and the server's own for each quorum.
+///
+/// A server must find its own file whichever children are missing, so the file has a hard link for each child's name.
+/// A quorum that reuses a name takes that link, and the file system frees a file that has lost all of them.
+/// Every call may hang.
+///
+/// @param directories all are searched, and the first receives new files
+public record HostStates(List<Path> directories) {
+    /// Returns the directories of this process.
+    public static HostStates usual() {
+        return new HostStates(StateDirectories.of("quorums"));
+    }
+
+    private List<Path> paths(String kind, String key) {
+        String name = kind + "-" + UUID.nameUUIDFromBytes(key.getBytes(UTF_8)) + LocalSite.SUFFIX;
+        return directories.stream().map(it -> it.resolve(name)).toList();
+    }
+
+    /// Returns the state file of the block device with an identity, which need not exist.
+    Path ofDevice(String identity) {
+        List<Path> paths = paths("device", identity);
+        return paths.stream().filter(Files::exists).findFirst().orElse(paths.getFirst());
+    }
+
+    /// Returns the files that have a link for one of some children.
+    ///
+    /// @param places see [ChildImage#place]
+    public List<Path> find(List<String> places) {
+        return FileCalls.call(() -> places.stream()
+                .flatMap(it -> paths("child", it).stream())
+                .filter(Files::isReadable)
+                .toList());
+    }
+
+    /// Returns the name under which the file of a new quorum is created. It does not block.
+    public Path newFile(String place) {
+        return paths("child", place).getFirst();
+    }
+
+    /// Makes a name from [#newFile] available.
+    public static void prepare(Path file) throws IOException {
+        FileCalls.run(() -> {
+            SideFiles.createDirectories(file.toAbsolutePath().resolveSibling(""), null);
+            Files.deleteIfExists(file);
+        });
+    }
+
+    /// Durably makes a file the one that is found for some children.
+    public void link(Path file, List<String> places) throws IOException {
+        FileCalls.run(() -> {
+            for (String place : places) {
+                Path link = file.resolveSibling(newFile(place).getFileName());
+                if (!Files.exists(link) || !Files.isSameFile(link, file)) {
+                    Files.deleteIfExists(link);
+                    Files.createLink(link, file);
+                    DirectorySync.parentOf(link);
+                }
+            }
+        });
+    }
+
+    /// Durably deletes the links of some children, whose disk is being erased.
+    public void forget(List<String> places) throws IOException {
+        for (Path link : find(places)) {
+            if (FileCalls.call(() -> Files.deleteIfExists(link))) {
+                DirectorySync.parentOf(link);
+            }
+        }
+    }
+}

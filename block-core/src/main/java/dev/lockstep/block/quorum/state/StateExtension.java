@@ -1,0 +1,77 @@
+package dev.lockstep.block.quorum.state;
+
+import dev.lockstep.block.RangeSet;
+import dev.lockstep.block.file.FileVersion;
+import java.io.DataInputStream;
+import java.io.DataOutputStream;
+import java.io.IOException;
+import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import org.jspecify.annotations.Nullable;
+
+/// The fields that follow those of version 3 in a [StateRecord].
+///
+/// Release 0.2.0-beta8 ignores them, and stores a record without them. It can therefore take over a quorum, and the
+/// checksums that it does not maintain are invalid afterwards.
+///
+/// @param unchecked where the checksums must be computed from the data
+/// @param stale for the ID of each state file with checksums, where those are invalid
+public record StateExtension(RangeSet unchecked, Map<Long, RangeSet> stale, List<Succession> successions) {
+    public static final StateExtension NONE = new StateExtension(new RangeSet(), Map.of(), List.of());
+
+    /// The origin of a child that a replacement has added.
+    ///
+    /// @param id the child's ID
+    /// @param replaces the ID of the child that it is still being filled to replace; 0 once it is a member
+    /// @param former the images that have had its place
+    /// @param definition the options that open it. Only the server's own state file has them, because they name
+    ///     files of its host, and other hosts can write the state files beside the children
+    public record Succession(long id, long replaces, List<ChildImage> former, String definition) {}
+
+    public @Nullable Succession successionOf(long id) {
+        return successions.stream().filter(it -> it.id == id).findFirst().orElse(null);
+    }
+
+    void write(DataOutputStream out, boolean hasDefinitions) throws IOException {
+        StateRecord.write(out, unchecked);
+        out.writeByte(stale.size());
+        for (Map.Entry<Long, RangeSet> copy : stale.entrySet()) {
+            out.writeLong(copy.getKey());
+            StateRecord.write(out, copy.getValue());
+        }
+        out.writeByte(successions.size());
+        for (Succession child : successions) {
+            out.writeLong(child.id);
+            out.writeLong(child.replaces);
+            out.writeByte(child.former.size());
+            for (ChildImage image : child.former) {
+                out.writeUTF(image.place());
+                out.writeUTF(image.version().identity());
+            }
+            out.writeUTF(hasDefinitions ? child.definition : "");
+        }
+    }
+
+    static StateExtension read(DataInputStream in) throws IOException {
+        RangeSet unchecked = StateRecord.readRanges(in);
+        Map<Long, RangeSet> stale = new HashMap<>();
+        for (int left = StateRecord.checkCount(in.readUnsignedByte()); left > 0; left--) {
+            stale.put(in.readLong(), StateRecord.readRanges(in));
+        }
+        List<Succession> successions = new ArrayList<>();
+        for (int left = in.readUnsignedByte(); left > 0; left--) {
+            successions.add(new Succession(in.readLong(), in.readLong(), readImages(in), in.readUTF()));
+        }
+        return new StateExtension(unchecked, stale, successions);
+    }
+
+    private static List<ChildImage> readImages(DataInputStream in) throws IOException {
+        List<ChildImage> images = new ArrayList<>();
+        for (int left = in.readUnsignedByte(); left > 0; left--) {
+            images.add(new ChildImage(in.readUTF(), FileVersion.stored(in.readUTF(), "")));
+        }
+        return images;
+    }
+}

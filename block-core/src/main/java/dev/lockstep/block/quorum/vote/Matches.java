@@ -1,0 +1,75 @@
+package dev.lockstep.block.quorum.vote;
+
+import static dev.lockstep.block.checksum.ChecksumFile.BLOCK_BYTES;
+import static dev.lockstep.block.quorum.vote.ChecksumTable.PAGE_BLOCKS;
+
+import dev.lockstep.block.RangeSet;
+import dev.lockstep.block.RangeSet.Run;
+import dev.lockstep.block.checksum.ChecksumFile;
+import java.nio.ByteBuffer;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+
+/// Where the data that the children have returned for a range has the checksums of the table. All ranges are in bytes.
+final class Matches {
+    /// Where the table is valid, so that data without its checksum is wrong.
+    final RangeSet checked = new RangeSet();
+
+    private final Map<Voter, RangeSet> matching = new HashMap<>();
+
+    /// Compares the whole blocks of a range. The caller holds its lock.
+    ///
+    /// @param length 0 to compare nothing
+    Matches(ChildIo io, Readings readings, long offset, int length) {
+        Run blocks = io.checksums.innerBlocks(offset, offset + length);
+        long first = blocks.first() * BLOCK_BYTES;
+        long end = Math.min(offset + length, blocks.end() * BLOCK_BYTES);
+        int[] stored = first < end ? io.checksums.stored(first, (int) (end - first)) : null;
+        if (stored == null) {
+            return;
+        }
+        checked.addAll(io.ledger.checks.checkedRanges(first, end));
+        Map<Voter, int[]> found = new HashMap<>();
+        for (Voter voter : io.ledger.voters()) {
+            ByteBuffer data = readings.of(voter, first - offset, end - first);
+            if (data != null) {
+                found.put(voter, ChecksumFile.checksums(data));
+                matching.put(voter, new RangeSet());
+            }
+        }
+        Map<Long, List<int[]>> otherPages = new HashMap<>();
+        for (int index = 0; index < stored.length && !found.isEmpty(); index++) {
+            long block = blocks.first() + index;
+            Run bytes = new Run(block * BLOCK_BYTES, Math.min(end, (block + 1) * BLOCK_BYTES));
+            if (!checked.intersects(bytes.first(), bytes.end())) {
+                // A checksum that was never computed is 0 too.
+                boolean _ = stored[index] != 0 && match(found, index, stored[index], bytes);
+            } else if (!match(found, index, stored[index], bytes)) {
+                for (int[] page :
+                        otherPages.computeIfAbsent(block / PAGE_BLOCKS, _ -> io.checksums.pageInAllCopies(block))) {
+                    int other = page[(int) (block % PAGE_BLOCKS)];
+                    if (other != 0 && match(found, index, other, bytes)) {
+                        break;
+                    }
+                }
+            }
+        }
+    }
+
+    /// Notes the children whose block has a checksum, and returns whether there are any.
+    private boolean match(Map<Voter, int[]> found, int index, int checksum, Run bytes) {
+        boolean isFound = false;
+        for (Map.Entry<Voter, int[]> child : found.entrySet()) {
+            if (child.getValue()[index] == checksum) {
+                of(child.getKey()).add(bytes.first(), bytes.end());
+                isFound = true;
+            }
+        }
+        return isFound;
+    }
+
+    RangeSet of(Voter voter) {
+        return matching.getOrDefault(voter, new RangeSet());
+    }
+}
