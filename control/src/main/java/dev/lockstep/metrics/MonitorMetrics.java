@@ -79,6 +79,12 @@ record MonitorMetrics(ServerState server) {
                     labels.add("state", child.path("state").asString()),
                     1);
         }
+        for (JsonNode quorum : server.list("quorum-status")) {
+            // A quorum without checksums has none for any byte.
+            double bytes = quorum.path(quorum.has("unchecked-bytes") ? "unchecked-bytes" : "size")
+                    .asDouble();
+            families.gauge("lockstep_quorum_unchecked_bytes", labels("node", quorum, "node-name"), bytes);
+        }
         for (JsonNode pair : server.list("colo-status")) {
             Labels labels = labels("pair", pair, "name");
             families.gauges("lockstep_pair", labels, pair);

@@ -17,16 +17,14 @@ final class QuorumText {
     static String status(JsonNode quorum) {
         ArrayNode rows = Json.array();
         List<String> notes = new ArrayList<>();
-        List<String> rules = new ArrayList<>();
         for (JsonNode child : quorum.path("children")) {
             String name = child.path("filename").asString();
             ObjectNode row = rows.addObject().put("child", name);
             for (String key : List.of("state", "faults", "damaged-bytes", "outdated-bytes", "repaired-bytes")) {
                 row.set(key, child.path(key));
             }
-            rules.add(child.path("admission").asString("-"));
             if (child.has("problem")) {
-                notes.add(name + ": " + child.path("problem").asString());
+                notes.add(name + rule(child) + ": " + child.path("problem").asString());
             } else if (isReplica(child)) {
                 notes.add(
                         name
@@ -34,17 +32,45 @@ final class QuorumText {
             }
         }
         quorum.path("state-problems").forEach(problem -> notes.add(problem.asString()));
-        notes.add("Admission rules: " + String.join(", ", rules));
+        notes.add("Checksums: " + checksums(quorum));
         notes.add("State files: " + quorum.path("state-files").size());
         String node = quorum.path("node-name").asString();
-        return "Quorum%s: %s, threshold %s of %d%n%s%n%s"
+        long added = quorum.path("children")
+                .valueStream()
+                .filter(it -> it.has("replaces"))
+                .count();
+        return "Quorum%s: %s, threshold %s of %d%s%n%s%n%s"
                 .formatted(
                         node.startsWith("#") ? "" : " " + node,
                         quorum.path("healthy").asBoolean() ? "healthy" : "degraded",
                         quorum.path("vote-threshold"),
-                        rows.size(),
+                        rows.size() - added,
+                        added > 0 ? ", replacing a child" : "",
                         AnswerTable.table(rows),
                         String.join("\n", notes));
+    }
+
+    private static String rule(JsonNode child) {
+        return child.has("admission")
+                ? " (admission rule %s)".formatted(child.path("admission").asString())
+                : "";
+    }
+
+    private static String checksums(JsonNode quorum) {
+        long unchecked = quorum.path("unchecked-bytes").asLong();
+        if (unchecked > 0) {
+            long percent = 100
+                    - Math.ceilDiv(
+                            100 * unchecked,
+                            Math.max(unchecked, quorum.path("size").asLong()));
+            boolean isFifo = quorum.path("read-pattern").asString().equals("fifo");
+            return percent + " % computed" + (isFifo ? "" : "; reads compare all children in the rest");
+        } else if (quorum.path("checksums").asBoolean()) {
+            return "complete";
+        } else if (quorum.path("encrypted").asBoolean()) {
+            return "none, because they would reveal the content of the encrypted children";
+        }
+        return quorum.path("state-files").isEmpty() ? "none, because the quorum has no state file" : "none";
     }
 
     private static boolean isReplica(JsonNode child) {
@@ -54,8 +80,8 @@ final class QuorumText {
     /// Returns the last line of a verification.
     static String verdict(JsonNode quorum, boolean agrees, long undecidedBytes) {
         if (undecidedBytes > 0) {
-            return ("%d bytes have no majority and were not changed. Choose their data with --repair --prefer CHILD,"
-                            + " or restore a backup.")
+            return ("%d bytes have no majority and no copy that a checksum confirms. They were not changed. Choose their"
+                            + " data with --repair --prefer CHILD, or restore a backup.")
                     .formatted(undecidedBytes);
         }
         if (!agrees) {

@@ -4,10 +4,12 @@ import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.quorum.ChildStatus;
 import dev.lockstep.block.quorum.QuorumDevice;
+import dev.lockstep.block.quorum.vote.ChildSource;
 import dev.lockstep.block.replication.ReplicationStatus;
 import dev.lockstep.qmp.Json;
 import java.util.List;
 import java.util.Locale;
+import java.util.OptionalLong;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import tools.jackson.databind.node.ArrayNode;
@@ -41,6 +43,9 @@ public record QuorumReport(Graph graph) {
         if (status.admission() != null) {
             entry.put("admission", status.admission());
         }
+        if (status.replaces() != null) {
+            entry.put("replaces", status.replaces());
+        }
         String problem = status.state() == ChildStatus.State.WRITE_ONLY ? replicaError(status) : status.problem();
         return problem == null ? entry : entry.put("problem", problem);
     }
@@ -59,10 +64,16 @@ public record QuorumReport(Graph graph) {
         List<ObjectNode> children =
                 quorum.status().stream().map(child -> child(node, child)).toList();
         List<String> problems = quorum.stateProblems();
+        OptionalLong unchecked = quorum.uncheckedBytes();
         ObjectNode entry = Json.object()
                 .put("node-name", node.name())
                 .put("healthy", problems.isEmpty() && children.stream().noneMatch(child -> child.has("problem")))
-                .put("vote-threshold", quorum.options().threshold());
+                .put("vote-threshold", quorum.options().threshold())
+                .put("read-pattern", quorum.options().readPattern().name().toLowerCase(Locale.ROOT))
+                .put("size", quorum.size())
+                .put("encrypted", quorum.sources().stream().allMatch(ChildSource::isEncrypted))
+                .put("checksums", unchecked.isPresent());
+        unchecked.ifPresent(bytes -> entry.put("unchecked-bytes", bytes));
         entry.putArray("children").addAll(children);
         quorum.stateFiles().forEach(entry.putArray("state-files")::add);
         problems.forEach(entry.putArray("state-problems")::add);
