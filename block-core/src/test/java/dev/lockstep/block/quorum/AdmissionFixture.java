@@ -43,6 +43,9 @@ abstract class AdmissionFixture {
     String preferred;
     boolean namesState = true;
 
+    /// The host on which the next start runs, which has its own state directory.
+    String host = "alpha";
+
     @AfterEach
     void stop() {
         if (quorum != null) {
@@ -73,7 +76,7 @@ abstract class AdmissionFixture {
                         true,
                         namesState ? directory.resolve("state") : null,
                         preferred,
-                        new HostStates(List.of())),
+                        new HostStates(List.of(directory.resolve(host)))),
                 children);
     }
 

@@ -5,10 +5,7 @@ import static dev.lockstep.block.quorum.SimulatedChild.Kind.FILE;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
-import static org.junit.jupiter.api.Assertions.assertThrows;
-import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import dev.lockstep.block.BlockException;
 import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
@@ -67,11 +64,13 @@ class LargerChildrenTest extends AdmissionFixture {
         assertEquals(SIZE, file.image.size());
     }
 
-    /// Returns the file of a quorum that has started without it, and has written 2 beyond the recorded size.
+    /// Returns the file of a quorum that another host has started without any state, and has written 2 beyond the
+    /// recorded size.
     private SimulatedChild runWithoutFile(Kind kind) throws IOException {
         SimulatedChild file = prepare(REPAIR, FILE, kind, kind);
         enlargeFrom(1);
         file.drive.set(Fault.DEAD);
+        host = "bravo";
         start(REPAIR);
         write(SIZE, 2);
         return file;
@@ -89,22 +88,12 @@ class LargerChildrenTest extends AdmissionFixture {
         assertEquals(2, read(SIZE));
     }
 
-    @ParameterizedTest
-    @ValueSource(booleans = {false, true})
-    void the_writes_beyond_the_recorded_size_survive_the_return_of_the_file_and_a_growth(boolean isByFormat)
-            throws IOException {
+    @Test
+    void the_writes_beyond_the_recorded_size_survive_a_restart_with_the_file() throws IOException {
         SimulatedChild file = runWithoutFile(EXPORT);
         stop();
         file.drive.set(Fault.NONE);
         start(REPAIR);
-        assertEquals(0, quorum.verify(true, null, (_, _) -> {}));
-        assertEquals(SIZE, quorum.size());
-        assertTrue(quorum.growsWithStaleData());
-        if (isByFormat) {
-            quorum.grow(LARGER);
-        } else {
-            quorum.resize(LARGER);
-        }
 
         assertEquals(2, read(SIZE));
         assertAllHave(SIZE, 2);
@@ -139,11 +128,12 @@ class LargerChildrenTest extends AdmissionFixture {
         }
     }
 
-    @Test
-    void a_named_state_keeps_the_size_at_a_start_without_the_file() throws IOException {
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void the_servers_state_keeps_the_size_at_a_start_without_the_file(boolean isNamed) throws IOException {
         SimulatedChild file = prepare(REPAIR, FILE, EXPORT, EXPORT);
         enlargeFrom(1);
-        namesState = true;
+        namesState = isNamed;
         start(REPAIR);
         stop();
         file.drive.set(Fault.DEAD);
@@ -153,15 +143,20 @@ class LargerChildrenTest extends AdmissionFixture {
     }
 
     @Test
-    void the_disk_is_not_resized_while_its_only_state_is_out_of_reach() throws IOException {
+    void the_disk_can_grow_while_its_only_file_is_out_of_reach() throws IOException {
         SimulatedChild file = prepare(REPAIR, FILE, EXPORT, EXPORT);
         enlargeFrom(1);
         start(REPAIR);
         file.drive.set(Fault.DEAD);
-        write(FAR, 2);
+        start(REPAIR);
 
-        assertThrows(BlockException.class, () -> quorum.resize(LARGER));
-        assertEquals(SIZE, quorum.size());
+        quorum.resize(LARGER);
+        write(SIZE, 3);
+        stop();
+        file.drive.set(Fault.NONE);
+        start(REPAIR);
+
+        assertAllHave(SIZE, 3);
     }
 
     @ParameterizedTest

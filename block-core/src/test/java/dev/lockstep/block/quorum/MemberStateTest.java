@@ -232,7 +232,7 @@ class MemberStateTest extends AdmissionFixture {
 
     @ParameterizedTest
     @ValueSource(booleans = {false, true})
-    void a_new_address_beside_a_dead_file_serves_what_both_other_children_have(boolean differs) throws IOException {
+    void a_new_address_beside_a_dead_file_is_compared_and_taken_back(boolean differs) throws IOException {
         QuorumOptions fifo = QuorumOptions.fifo(2);
         startAndWrite(fifo, FILE, FILE, EXPORT);
         stop();
@@ -246,12 +246,8 @@ class MemberStateTest extends AdmissionFixture {
         write(0, 3);
         finishUpkeep();
         assertEquals(3, read(0));
-        if (differs) {
-            assertThrows(BlockException.class, () -> read(UNSAMPLED));
-            assertEquals(2, moved.actual.image.peek(UNSAMPLED, 1)[0]);
-        } else {
-            assertEquals(List.of(IN_SYNC, IN_SYNC), states().subList(1, 3));
-        }
+        assertEquals(0, read(UNSAMPLED));
+        assertEquals(List.of(IN_SYNC, IN_SYNC), states().subList(1, 3));
     }
 
     @ParameterizedTest
@@ -356,7 +352,6 @@ class MemberStateTest extends AdmissionFixture {
         stop();
         children.getFirst().drive.set(Fault.NONE);
         SimulatedChild second = children.get(1);
-        touch(second);
         switch (loss) {
             case "blank" -> second.exchange();
             case "dead" -> second.drive.set(Fault.DEAD);
@@ -365,40 +360,11 @@ class MemberStateTest extends AdmissionFixture {
                 second.state.erase();
             }
         }
+        touch(second);
 
-        assertRefused(options, "missing or replaced: [c1]");
-        preferred = "c2";
         start(options);
         second.drive.set(Fault.NONE);
         assertEquals(3, read(UNSAMPLED));
-    }
-
-    @ParameterizedTest
-    @CsvSource({"true, true", "true, false", "false, true", "false, false"})
-    void the_advice_on_a_state_in_doubt_keeps_the_last_write(boolean wasBypassed, boolean isBroughtBack)
-            throws IOException {
-        startAndWrite(REPAIR, FILE, FILE, EXPORT);
-        outdate(children.getLast());
-        if (wasBypassed) {
-            start(REPAIR);
-            children.getFirst().drive.set(Fault.DEAD);
-            write(UNSAMPLED, 3);
-            stop();
-            children.getFirst().drive.set(Fault.NONE);
-        }
-        children.get(1).drive.set(Fault.DEAD);
-        assertRefused(REPAIR, "Prefer the child with the state file, unless the quorum has run without that child");
-
-        if (!isBroughtBack) {
-            preferred = wasBypassed ? "c2" : "c0";
-            start(REPAIR);
-            assertEquals(0, quorum.verify(true, preferred, (_, _) -> {}));
-            preferred = null;
-            stop();
-        }
-        children.get(1).drive.set(Fault.NONE);
-        start(REPAIR);
-        assertAllHave(UNSAMPLED, wasBypassed ? 3 : 2);
     }
 
     @Test
@@ -430,7 +396,7 @@ class MemberStateTest extends AdmissionFixture {
     }
 
     @Test
-    void a_start_names_the_missing_child_that_would_confirm_the_only_state() throws IOException {
+    void a_start_needs_no_missing_child_to_confirm_the_only_state_file() throws IOException {
         QuorumOptions fifo = QuorumOptions.fifo(2);
         startAndWrite(fifo, FILE, FILE, EXPORT);
         stop();
@@ -438,9 +404,9 @@ class MemberStateTest extends AdmissionFixture {
         touch(children.get(1));
         children.getLast().drive.set(Fault.DEAD);
 
-        assertRefused(fifo, "missing or replaced: [c1, c2]");
-        children.getLast().drive.set(Fault.NONE);
         start(fifo);
+        assertEquals(1, read(FAR));
+        children.getLast().drive.set(Fault.NONE);
         assertAllHave(FAR, 1);
     }
 
@@ -472,7 +438,7 @@ class MemberStateTest extends AdmissionFixture {
     }
 
     @ParameterizedTest
-    @CsvSource({"FILE, true, identified", "EXPORT, false, named"})
+    @CsvSource({"FILE, true, identified", "EXPORT, false, similar"})
     void a_child_with_read_errors_resumes_if_its_identity_or_other_data_shows_that_it_is_the_recorded_one(
             Kind kind, boolean failsAll, String rule) throws IOException {
         startAndWrite(REPAIR, FILE, FILE, kind);
@@ -500,12 +466,12 @@ class MemberStateTest extends AdmissionFixture {
 
     @ParameterizedTest
     @EnumSource(names = {"FILE", "EXPORT"})
-    void a_replacement_restores_writing_after_the_only_state_has_died(Kind kind) throws IOException {
+    void a_mirror_continues_on_an_export_without_a_state(Kind kind) throws IOException {
         startAndWrite(VOTING_MIRROR, FILE, EXPORT);
         children.getFirst().drive.set(Fault.DEAD);
-        assertThrows(BlockException.class, () -> write(UNSAMPLED, 2));
-        assertEquals(1, read(0));
-
+        write(UNSAMPLED, 2);
+        start(VOTING_MIRROR);
+        assertEquals(2, read(UNSAMPLED));
         children.set(0, child(kind, "new"));
         quorum.replace("c0", children.getFirst(), Preparation.NONE, (_, _) -> {});
         write(UNSAMPLED, 3);
@@ -514,11 +480,13 @@ class MemberStateTest extends AdmissionFixture {
 
     @ParameterizedTest
     @EnumSource(names = {"SERVED", "EXPORT"})
-    void a_mirror_fails_the_read_of_rot_and_advises_against_neither_child(Kind kind) throws IOException {
-        startAndWrite(VOTING_MIRROR, FILE, kind);
-        stop();
-        children.getFirst().image.rot(FAR, data(9));
+    void a_mirror_without_checksums_fails_the_read_of_rot_and_advises_against_neither_child(Kind kind)
+            throws IOException {
+        create(FILE, kind).image.rot(FAR, data(9).limit(512));
+        children.getFirst().image.rot(FAR + 512, data(1).limit(BYTES - 512));
+        children.getLast().image.rot(FAR, data(1));
         start(VOTING_MIRROR);
+        finishUpkeep();
 
         assertThrows(BlockException.class, () -> read(FAR));
         assertEquals(List.of(DAMAGED, DAMAGED), states());
@@ -548,6 +516,7 @@ class MemberStateTest extends AdmissionFixture {
         }
 
         assertEquals(2, read(UNSAMPLED));
+        boolean _ = quorum.upkeep.round(true);
         assertEquals("older", quorum.status().getFirst().admission());
         assertAllHave(UNSAMPLED, 2);
     }
@@ -569,6 +538,7 @@ class MemberStateTest extends AdmissionFixture {
         startAndWrite(REPAIR, SERVED, SERVED, SERVED);
         try (QuorumDevice former = quorum) {
             quorum = null;
+            host = "bravo";
             start(REPAIR);
             write(0, 2);
             children.forEach(it -> it.reconnections.incrementAndGet());
@@ -586,6 +556,7 @@ class MemberStateTest extends AdmissionFixture {
         startAndWrite(votes ? REPAIR : QuorumOptions.fifo(2), FILE, SERVED, EXPORT);
         try (QuorumDevice former = quorum) {
             quorum = null;
+            host = "bravo";
             children.set(0, child(FILE, "lost"));
             children.getFirst().drive.set(Fault.DEAD);
             start(REPAIR);
@@ -611,7 +582,8 @@ class MemberStateTest extends AdmissionFixture {
         rescued.reconnections.incrementAndGet();
 
         write(0, 2);
-        assertRules("first-start first-start second-writer");
+        finishUpkeep();
+        assertRules("similar similar second-writer");
     }
 
     @Test
@@ -620,7 +592,7 @@ class MemberStateTest extends AdmissionFixture {
         quorum.replace("c2", children.getLast(), Preparation.NONE, (_, _) -> {});
         start(REPAIR);
 
-        assertRules("unchanged unchanged named");
+        assertRules("unchanged unchanged similar");
     }
 
     @Test
@@ -647,6 +619,7 @@ class MemberStateTest extends AdmissionFixture {
         start(REPAIR);
         try (QuorumDevice former = quorum) {
             quorum = null;
+            host = "bravo";
             children.getLast().drive.set(Fault.NONE);
             start(REPAIR);
             boolean _ = former.upkeep.round(true);

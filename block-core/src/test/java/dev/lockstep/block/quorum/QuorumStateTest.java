@@ -23,6 +23,7 @@ import dev.lockstep.block.open.Options;
 import dev.lockstep.block.open.QuorumEdge;
 import dev.lockstep.block.open.Registry;
 import dev.lockstep.block.quorum.ChildStatus.State;
+import dev.lockstep.block.quorum.state.HostStates;
 import dev.lockstep.block.quorum.state.LocalSite;
 import java.io.IOException;
 import java.io.RandomAccessFile;
@@ -39,6 +40,7 @@ import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.stream.Stream;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
@@ -93,6 +95,15 @@ class QuorumStateTest {
     private void unplug(String name) throws IOException {
         stop();
         Files.move(directory.resolve(name), directory.resolve(name + ".away"));
+    }
+
+    /// Lets the next start run as on a host that has never served the quorum.
+    private void moveToOtherHost() throws IOException {
+        stop();
+        HostStates.usual()
+                .forget(Stream.of("a", "b", "c", "d")
+                        .map(it -> image(it).toString())
+                        .toList());
     }
 
     private void plug(String name) throws IOException {
@@ -205,20 +216,18 @@ class QuorumStateTest {
     }
 
     @Test
-    void two_images_that_were_restored_in_place_do_not_outvote_the_third() throws IOException {
+    void the_writes_of_another_program_to_a_majority_are_kept() throws IOException {
         write(start(MAJORITY, "abc"), 0, 1);
-        byte[] backup = Files.readAllBytes(image("a"));
-        write(start(MAJORITY, "abc"), 0, 2);
         stop();
         for (String name : List.of("a", "b")) {
-            Files.setLastModifiedTime(Files.write(image(name), backup), FileTime.fromMillis(0));
+            Files.write(image(name), new byte[] {2}, StandardOpenOption.WRITE);
+            Files.setLastModifiedTime(image(name), FileTime.fromMillis(0));
         }
-
         QuorumDevice quorum = start(MAJORITY, "abc");
-        assertThrows(BlockException.class, () -> read(quorum, 0));
-        assertEquals(0, read(quorum, BLOCK));
-        assertEquals(BLOCK, quorum.verify(true, null, (_, _) -> {}));
-        repair(quorum, "c", 2);
+
+        assertEquals(2, read(quorum, 0));
+        await().until(() -> quorum.uncheckedBytes().orElseThrow() == 0);
+        assertInSync(quorum, 2);
     }
 
     @Test
@@ -239,6 +248,7 @@ class QuorumStateTest {
     void children_that_were_written_separately_need_a_choice() throws IOException {
         outdateFirst(FIFO, "ab");
         unplug("b");
+        moveToOtherHost();
         QuorumDevice alone = start(FIFO, "ab");
         write(alone, BLOCK, 3);
         plug("b");
@@ -262,6 +272,7 @@ class QuorumStateTest {
         unplug("a");
         plug("b");
         plug("c");
+        moveToOtherHost();
         write(start(MAJORITY, "abc"), BLOCK, 3);
         QuorumDevice others = start(MAJORITY, "abc");
         plug("a");
@@ -315,17 +326,19 @@ class QuorumStateTest {
         assertFalse(Files.exists(LocalSite.beside(image("c"))));
     }
 
-    @Test
-    void a_state_in_another_place_outlives_the_only_current_child() throws IOException {
-        String options = FIFO + ",state=" + directory.resolve("state");
+    @ParameterizedTest
+    @ValueSource(strings = {"", ",state=@state"})
+    void a_mirror_waits_for_its_only_current_child(String state) throws IOException {
+        String options = FIFO + state.replace("@", directory + "/");
         outdateFirst(options, "ab");
         unplug("b");
 
-        QuorumDevice quorum = start(options, "ab");
-        assertEquals(List.of(directory.resolve("state").toString()), quorum.stateFiles());
-        assertThrows(BlockException.class, () -> read(quorum, 0));
-        assertThrows(BlockException.class, () -> quorum.removeChild(image("b").toString()));
-        assertEquals(0, quorum.verify(true, image("a").toString(), (_, _) -> {}));
+        String refusal =
+                assertThrows(BlockException.class, () -> start(options, "ab")).getMessage();
+        assertTrue(refusal.contains("only [%s] have the latest writes".formatted(image("b"))), refusal);
+        QuorumDevice rescue = start(options + ",read-only=on", "ab");
+        assertThrows(BlockException.class, () -> read(rescue, 0));
+        QuorumDevice quorum = start(options + ",prefer=" + image("a"), "ab");
         assertEquals(1, read(quorum, 0));
         quorum.removeChild(image("b").toString());
     }

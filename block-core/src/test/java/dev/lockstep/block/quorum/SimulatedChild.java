@@ -167,6 +167,11 @@ final class SimulatedChild implements ChildSource, Abortable {
     }
 
     @Override
+    public boolean hasLastingName() {
+        return true;
+    }
+
+    @Override
     public OpenChild open() throws BlockException {
         Gate gate = new Gate(file() == null || !unreadable.isEmpty() ? new Connection() : actual.image.open());
         gate.read(0, ByteBuffer.allocate(1));

@@ -97,7 +97,7 @@ record Candidate(Arrival arrival, @Nullable Admission declared, Evidence evidenc
     private static boolean isLeftBehind(ChildIo io, Arrival arrival, StateRecord own) {
         return !arrival.voter().wasAdmitted
                 && arrival.isDescribedByItsState()
-                && io.ledger.voters().stream().anyMatch(it -> it.isAttached && it.copy == null && own.lists(it.image));
+                && io.ledger.voters().stream().anyMatch(it -> it.wasAdmitted && it.copy == null && own.lists(it.image));
     }
 
     /// Whether the child's state file is the one for which the record lists the valid checksums.

@@ -20,6 +20,7 @@ import java.util.List;
 import java.util.Objects;
 import java.util.concurrent.Semaphore;
 import java.util.function.Predicate;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// Opens, adds, removes and closes the children of a quorum. Thread-safe.
@@ -283,6 +284,7 @@ public final class Membership {
                     if (voter.hasReconnected()) {
                         ledger.flushes.reopen(voter);
                         voter.detach(unchecked);
+                        Stream.ofNullable(voter.copy).forEach(it -> it.offline = unchecked);
                     }
                 }
             }
@@ -302,11 +304,16 @@ public final class Membership {
         return false;
     }
 
-    /// Whether the children that work can complete any request.
+    /// Whether the children that work can complete any request, and would show a takeover as well as the others.
     private boolean canServe() {
-        List<Voter> working = ledger.working().stream().filter(Voter::isInTouch).toList();
-        return io.reachThreshold(working)
-                && ledger.missedBy(it -> it.isMember() && working.contains(it), RangeSet.of(0, ledger.size()))
+        List<Voter> working = ledger.working().stream()
+                .filter(it -> it.isMember() && it.isInTouch())
+                .toList();
+        boolean awaitsState = ledger.voters().stream().anyMatch(it -> it.copy != null && unchecked.equals(it.offline));
+        List<Voter> witnesses =
+                working.stream().filter(it -> it.copy != null || !awaitsState).toList();
+        return io.reachThreshold(witnesses)
+                && ledger.missedBy(working::contains, RangeSet.of(0, ledger.size()))
                         .isEmpty();
     }
 

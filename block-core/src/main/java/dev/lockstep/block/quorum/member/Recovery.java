@@ -16,6 +16,7 @@ import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.Comparator;
 import java.util.List;
+import java.util.Objects;
 import java.util.UUID;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
@@ -78,6 +79,8 @@ final class Recovery {
                                 .formatted(named, record.children()));
             }
         } else if (lineup.file != null && lineup.copy != null && isOfThisQuorum(lineup.contents.record())) {
+            // A state that was left behind describes an earlier time, although it lists more of the children.
+            files.removeIf(it -> isLeftBehind(it.record(), Objects.requireNonNull(lineup.contents.record())));
             io.store.server.adopt(lineup.file, lineup.copy);
             io.store.server.id = lineup.contents.self();
             // If all children have a state, they may have been restored together, and this one would condemn them.
@@ -97,7 +100,8 @@ final class Recovery {
                 .map(StateRecord::quorum)
                 .toList();
         if (!quorums.isEmpty()) {
-            return quorums.contains(record.quorum());
+            return quorums.contains(record.quorum())
+                    || files.stream().anyMatch(it -> isLeftBehind(it.record(), record));
         }
         // Exports without an identity show only their lengths. A record without missed writes is no loss.
         return record.children().stream()
@@ -107,6 +111,19 @@ final class Recovery {
                                 .anyMatch(it -> entry.image()
                                         .version()
                                         .hasIdentityOf(it.image().version())));
+    }
+
+    /// Whether this host has begun a new record for a majority without a state, while the child with the old one was
+    /// missing.
+    private boolean isLeftBehind(@Nullable StateRecord old, StateRecord servers) {
+        return old != null
+                && !old.quorum().equals(servers.quorum())
+                && io.settings.isMajorityOf(arrivals.size())
+                && open.stream()
+                                .filter(it -> it.copy() == null && servers.lists(it.image()))
+                                .count()
+                        >= io.settings.threshold()
+                && servers.children().stream().anyMatch(it -> !it.wasAdmitted());
     }
 
     /// Whether an image has the place or the time of a recorded one, or has its name and is nearer to the state file.

@@ -211,10 +211,12 @@ public final class ChecksumLedger {
     void resize(long before, long bytes) {
         unchecked.remove(bytes, Long.MAX_VALUE);
         unconfirmed.remove(bytes, Long.MAX_VALUE);
-        if (isEnabled) {
-            // A shrink can cut the last block. The table has anything beyond the former end.
-            long cut = bytes % Comparison.PAGE_BYTES == 0 ? bytes : bytes - 1;
-            uncheck(RangeSet.of(Math.min(before, cut), bytes));
+        if (isEnabled && bytes < before && bytes % Comparison.PAGE_BYTES != 0) {
+            uncheck(RangeSet.of(bytes - 1, bytes));
+        } else if (isEnabled && bytes > before) {
+            // The table has anything beyond the former end. The checksum of a short block already includes its zeroes.
+            long blockEnd = Comparison.wholePages(new Run(0, before)).end();
+            uncheck(RangeSet.of(unchecked.intersects(before - 1, before) ? before : Math.min(blockEnd, bytes), bytes));
         }
     }
 

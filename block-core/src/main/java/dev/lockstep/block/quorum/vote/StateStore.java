@@ -435,7 +435,7 @@ public final class StateStore {
     /// Another host finds only the files of the members, so a store needs a majority of those, but no more than the
     /// members that reach the threshold are sure to have. If that is none, any file will do.
     private int countCopies(List<StateCopy> all) {
-        List<Voter> members = ledger.voters().stream().filter(Voter::isMember).toList();
+        List<Voter> members = ledger.members();
         List<StateCopy> theirs =
                 members.stream().flatMap(it -> Stream.ofNullable(it.copy)).toList();
         int required = Math.min(settings.threshold() - members.size() + theirs.size(), theirs.size() / 2 + 1);
