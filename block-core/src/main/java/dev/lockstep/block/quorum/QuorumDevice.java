@@ -196,6 +196,20 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
                 : Optional.of(io.store.last().quorum());
     }
 
+    /// Returns the note on the image that has the disk's later writes, or an empty string if this quorum has them.
+    public String switchedTo() {
+        return ledger.switchedTo;
+    }
+
+    /// Sets [#switchedTo], and returns once the state has it. A read-only quorum stores nothing.
+    public void setSwitchedTo(String note) throws BlockException {
+        if (!note.equals(ledger.switchedTo)) {
+            ledger.mark(() -> ledger.switchedTo = note);
+            boolean _ = membership.followChildren();
+            io.store.storeMarks();
+        }
+    }
+
     /// Returns the number of bytes that have no checksum yet; empty if the quorum keeps none.
     public OptionalLong uncheckedBytes() {
         if (io.checksums.isEnabled()) {

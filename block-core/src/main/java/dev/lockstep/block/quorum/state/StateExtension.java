@@ -18,8 +18,10 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @param unchecked where the checksums must be computed from the data
 /// @param stale for the ID of each state file with checksums, where those are invalid
-public record StateExtension(RangeSet unchecked, Map<Long, RangeSet> stale, List<Succession> successions) {
-    public static final StateExtension NONE = new StateExtension(new RangeSet(), Map.of(), List.of());
+/// @param switchedTo names the image that has the disk's later writes, for an operator; empty if the quorum has them
+public record StateExtension(
+        RangeSet unchecked, Map<Long, RangeSet> stale, List<Succession> successions, String switchedTo) {
+    public static final StateExtension NONE = new StateExtension(new RangeSet(), Map.of(), List.of(), "");
 
     /// The origin of a child that a replacement has added.
     ///
@@ -52,6 +54,7 @@ public record StateExtension(RangeSet unchecked, Map<Long, RangeSet> stale, List
             }
             out.writeUTF(hasDefinitions ? child.definition : "");
         }
+        out.writeUTF(switchedTo);
     }
 
     static StateExtension read(DataInputStream in) throws IOException {
@@ -64,7 +67,7 @@ public record StateExtension(RangeSet unchecked, Map<Long, RangeSet> stale, List
         for (int left = in.readUnsignedByte(); left > 0; left--) {
             successions.add(new Succession(in.readLong(), in.readLong(), readImages(in), in.readUTF()));
         }
-        return new StateExtension(unchecked, stale, successions);
+        return new StateExtension(unchecked, stale, successions, in.readUTF());
     }
 
     private static List<ChildImage> readImages(DataInputStream in) throws IOException {

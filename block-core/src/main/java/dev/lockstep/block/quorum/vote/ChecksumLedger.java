@@ -247,6 +247,6 @@ public final class ChecksumLedger {
                 stale.put(server.id, ledger.copyWithinDisk(copy.stale));
             }
         }
-        return new StateExtension(ledger.copyWithinDisk(stored), stale, successions);
+        return new StateExtension(ledger.copyWithinDisk(stored), stale, successions, ledger.switchedTo);
     }
 }

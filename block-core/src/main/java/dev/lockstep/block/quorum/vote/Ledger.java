@@ -48,6 +48,9 @@ public final class Ledger {
 
     public final ChecksumLedger checks;
 
+    /// The note on the image to which the disk has switched, as the state stores it.
+    public volatile String switchedTo = "";
+
     private final RegionSet unsettled = new RegionSet();
     /// Offset n is that of a write up to 2^(n+1) writes ago, so that some are new and some are old.
     private final long[] recent = new long[RECENT_WRITES];
@@ -252,6 +255,7 @@ public final class Ledger {
     public void load(StateRecord record) {
         update(() -> {
             excluded.addAll(record.excluded());
+            switchedTo = record.extension().switchedTo();
             for (int index = 0; index < Math.min(RECENT_WRITES, record.recent().size()); index++) {
                 recent[index] = record.recent().get(index);
             }
