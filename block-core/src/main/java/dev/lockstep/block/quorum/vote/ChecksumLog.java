@@ -1,6 +1,7 @@
 package dev.lockstep.block.quorum.vote;
 
 import static dev.lockstep.block.quorum.state.StateLayout.LOG_BYTES;
+import static dev.lockstep.block.quorum.vote.Comparison.PAGE_BYTES;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.WriteFlag;
@@ -25,7 +26,6 @@ import org.jspecify.annotations.Nullable;
 final class ChecksumLog {
     private static final int ENTRY_BYTES = 16;
     private static final int BLOCK_BITS = 40;
-    private static final int SECTOR_BYTES = 512;
 
     record Entry(long block, int checksum, int serial) {}
 
@@ -83,12 +83,13 @@ final class ChecksumLog {
         }
     }
 
+    /// Writes whole pages. The kernel would read a page to change a part of it, which fails on a bad sector.
     private @Nullable Void writeNewEntries() {
         long end = appended;
-        long at = Math.max(written, end - LOG_BYTES) / SECTOR_BYTES * SECTOR_BYTES;
+        long at = Math.max(written, end - LOG_BYTES) / PAGE_BYTES * PAGE_BYTES;
         while (at < end) {
             int offset = (int) (at % LOG_BYTES);
-            ByteBuffer bytes = copyOfRing(offset, Math.ceilDiv(end - at, SECTOR_BYTES) * SECTOR_BYTES);
+            ByteBuffer bytes = copyOfRing(offset, Math.ceilDiv(end - at, PAGE_BYTES) * PAGE_BYTES);
             var _ = copies.run(copies.online(), 0, area -> area.write(offset, bytes.duplicate(), WriteFlag.NONE));
             at += bytes.limit();
         }

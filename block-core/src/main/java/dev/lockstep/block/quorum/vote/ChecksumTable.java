@@ -227,8 +227,9 @@ public final class ChecksumTable {
         confirmDurable();
     }
 
-    /// Brings the stale copies up to date.
+    /// Brings the stale copies up to date, including those that have failed.
     public void updateStaleCopies() {
+        copies.retry(true);
         boolean mayHaveMore = isEnabled() && settings.writes();
         while (mayHaveMore) {
             mayHaveMore = pages.updateStaleCopies();
