@@ -11,10 +11,10 @@ import java.util.Locale;
 /// @param role the role of the damaged copy. A quorum's first child counts as its primary
 record Cell(Kind kind, Damage damage, Part part, Role role, Operation then) {
     enum Kind {
-        /// Three children that vote on every read, with a threshold of two.
-        QUORUM_VOTE(3),
-        /// Two children with a threshold of one, of which the first serves the reads.
-        QUORUM_FIFO(2),
+        /// Three children with a threshold of two.
+        QUORUM_3(3),
+        /// A mirror: two children with a threshold of one.
+        QUORUM_2(2),
         PAIR_SYNC(2),
         PAIR_CHECKPOINT(2),
         PAIR_COLO(2),
@@ -36,7 +36,7 @@ record Cell(Kind kind, Damage damage, Part part, Role role, Operation then) {
         }
 
         boolean isQuorum() {
-            return this == QUORUM_VOTE || this == QUORUM_FIFO;
+            return this == QUORUM_3 || this == QUORUM_2;
         }
 
         boolean isPair() {
@@ -118,9 +118,8 @@ record Cell(Kind kind, Damage damage, Part part, Role role, Operation then) {
         }
         return switch (part) {
             case DATA, STATE -> true;
-            // A quorum has its bitmap in its state file.
-            case BITMAP -> !kind.isQuorum() || !has(Damage.NO_SPACE, Damage.DELETED, Damage.OLDER);
-            case CHECKSUMS -> !kind.isQuorum();
+            // A quorum has its bitmap and its checksums in its state file.
+            case BITMAP, CHECKSUMS -> !kind.isQuorum() || !has(Damage.NO_SPACE, Damage.DELETED, Damage.OLDER);
             case JOURNAL -> kind.hasMembers() || (kind.hasCheckpoints() && role == Role.SECONDARY);
         };
     }
@@ -128,7 +127,7 @@ record Cell(Kind kind, Damage damage, Part part, Role role, Operation then) {
     private boolean hasOperation() {
         return switch (then) {
             case CRASH, CRASH_OF_PEER, SWITCHOVER -> !kind.isQuorum();
-            case KILL_OF_ALL -> !kind.isQuorum() && part == Part.DATA;
+            case KILL_OF_ALL -> part == Part.DATA;
             case RESTART_ALONE -> !kind.isQuorum() && part == Part.BITMAP && role == Role.PRIMARY;
             case REVERT -> kind.hasMembers() || kind.hasCheckpoints();
             default -> true;

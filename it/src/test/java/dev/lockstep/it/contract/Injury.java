@@ -31,7 +31,6 @@ final class Injury implements AutoCloseable {
     private record Page(Path file, long offset, byte[] content) {}
 
     private static final byte[] ZEROES = new byte[BLOCK];
-    static final int FIRST_CHECKSUM = 2 << 20;
 
     private final Cell cell;
     private final Redundancy disk;
@@ -59,7 +58,7 @@ final class Injury implements AutoCloseable {
         place = "nothing new";
         switch (cell.damage()) {
             case GARBAGE -> {
-                overwrite(host.resolve(globs.getFirst()), FIRST_CHECKSUM, BlockDeviceContract.randomBytes(random, 512));
+                overwrite(host.resolve(globs.getFirst()), disk.firstChecksum(), BlockDeviceContract.randomBytes(random, 512));
                 place = globs.getFirst();
             }
             case ROT, READ_ERROR, SLOW_READ_ERROR, DROPPED_WRITE -> {

@@ -12,15 +12,9 @@ import java.util.stream.Stream;
 /// The cells that cannot hold, and the clauses that they may breach. All other clauses still apply to them.
 /// The manual has each under its title on its [#page], with the remedy.
 enum Limit {
-    /// A quorum has no checksums.
-    NO_VOTE("A quorum that does not vote has wrong data in a child", Clause.RIGHT_DATA, Clause.DECIDED),
-
-    /// One child is outdated, and the other two disagree.
-    TIE("A quorum's vote is tied", Clause.DECIDED),
-
     /// The checksums of recent writes are not durable, so a damaged block looks like an unflushed write.
     TWO_COPIES_CRASH(
-            "Both of two hosts lose power soon after a write",
+            "Both of two copies lose power soon after a write",
             Clause.RIGHT_DATA,
             Clause.RIGHT_SNAPSHOT,
             Clause.DECIDED),
@@ -65,7 +59,7 @@ enum Limit {
     /// Returns the page that describes this limit. Those that need a second fault are outside the failure model.
     String page() {
         return switch (this) {
-            case TIE, PEER_AWAY, ONLY_COPY -> "docs/design/checksums.md";
+            case PEER_AWAY, ONLY_COPY -> "docs/design/checksums.md";
             default -> "docs/guarantees.md";
         };
     }
@@ -85,10 +79,11 @@ enum Limit {
         boolean outdated = cell.has(Damage.OLDER, Damage.DROPPED_WRITE);
         boolean interrupted = cell.stopsHost() || (cell.kind().isPair() && cell.has(Operation.REVERT));
         boolean data = cell.has(Part.DATA);
+        // A mirror has its other child back before a client reads, so it lacks only what neither child has.
+        boolean lacksData = cell.kind().isQuorum()
+                ? data && cell.has(Damage.OLDER)
+                : cell.has(Part.DATA, Part.CHECKSUMS) && !cell.has(Damage.NO_SPACE, Damage.DELETED);
         return switch (this) {
-            case NO_VOTE -> cell.has(Kind.QUORUM_FIFO) && data && (outdated || cell.has(Damage.ROT));
-            case TIE ->
-                cell.equals(new Cell(Kind.QUORUM_VOTE, Damage.OLDER, Part.DATA, Role.PRIMARY, Operation.RESYNC));
             case TWO_COPIES_CRASH ->
                 two
                         && data
@@ -101,8 +96,7 @@ enum Limit {
                         && cell.has(Role.PRIMARY)
                         && cell.has(Damage.DROPPED_WRITE, Kind.PAIR_COLO)
                         && cell.has(Operation.CRASH, Operation.CRASH_OF_ALL);
-            case PEER_AWAY ->
-                alone && cell.has(Part.DATA, Part.CHECKSUMS) && !cell.has(Damage.NO_SPACE, Damage.DELETED);
+            case PEER_AWAY -> alone && lacksData;
             case ONLY_COPY ->
                 PEER_AWAY.covers(cell) && cell.has(Part.CHECKSUMS, Damage.OLDER) && !cell.has(Operation.RESTART);
             case NO_SPACE -> cell.has(Damage.NO_SPACE) && interrupted;

@@ -94,6 +94,16 @@ final class Nodes extends Redundancy {
     }
 
     @Override
+    int firstChecksum() {
+        return 2 << 20;
+    }
+
+    @Override
+    UnsyncedChecksums watchChecksums(int copy) throws IOException {
+        return new UnsyncedChecksums(host(copy).resolve("state.crc"), firstChecksum());
+    }
+
+    @Override
     void create() throws Exception {
         for (int copy : copies()) {
             Files.createDirectory(host(copy).resolve(cell.kind().hasMembers() ? "state.snapshots" : "buffers"));

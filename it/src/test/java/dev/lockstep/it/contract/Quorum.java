@@ -1,6 +1,7 @@
 package dev.lockstep.it.contract;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
@@ -15,6 +16,8 @@ import dev.lockstep.block.open.Registry;
 import dev.lockstep.block.quorum.ChildStatus;
 import dev.lockstep.block.quorum.Preparation;
 import dev.lockstep.block.quorum.QuorumDevice;
+import dev.lockstep.block.quorum.state.HostStates;
+import dev.lockstep.block.quorum.state.StateLayout;
 import dev.lockstep.it.contract.Cell.Kind;
 import dev.lockstep.it.contract.Cell.Part;
 import java.io.IOException;
@@ -25,10 +28,15 @@ import java.util.Objects;
 import java.util.stream.Collectors;
 import org.jspecify.annotations.Nullable;
 
-/// A quorum of local files with its state beside each. A child is unplugged by removing the link to its directory.
+/// A quorum of local files with default options. A child is unplugged by removing the link to its directory.
 final class Quorum extends Redundancy {
     /// Where the write-intent bitmap begins in a state file.
     private static final long BITMAP_AT = 512 << 10;
+
+    /// Where the log of the checksums begins in a state file. Their table follows it.
+    private static final int CHECKSUMS_AT = 16 << 20;
+
+    private static final String STATE = IMAGE + ".quorum";
 
     private final Graph graph = new Graph();
     private @Nullable Opened opened;
@@ -39,12 +47,23 @@ final class Quorum extends Redundancy {
 
     @Override
     List<String> files(Part part) {
-        return List.of(part == Part.DATA ? IMAGE : IMAGE + ".quorum");
+        return List.of(part == Part.DATA ? IMAGE : STATE);
     }
 
     @Override
     boolean holds(Part part, long offset) {
-        return super.holds(part, offset) && (part == Part.BITMAP) == (offset >= BITMAP_AT);
+        Part stored = offset < BITMAP_AT ? Part.STATE : offset < CHECKSUMS_AT ? Part.BITMAP : Part.CHECKSUMS;
+        return part == Part.DATA ? super.holds(part, offset) : part == stored;
+    }
+
+    @Override
+    int firstChecksum() {
+        return CHECKSUMS_AT + StateLayout.LOG_BYTES;
+    }
+
+    @Override
+    UnsyncedChecksums watchChecksums(int copy) throws IOException {
+        return new UnsyncedChecksums(host(copy).resolve(STATE), CHECKSUMS_AT);
     }
 
     private Path link(int copy) {
@@ -71,10 +90,10 @@ final class Quorum extends Redundancy {
 
     private void open() throws BlockException {
         List<Option> children = copies().stream().<Option>map(this::child).toList();
-        Options tree = Options.EMPTY.with("driver", "quorum").with("children", new Option.Items(children));
-        tree = cell.has(Kind.QUORUM_VOTE)
-                ? tree.with("vote-threshold", "2").with("rewrite-corrupted", "on")
-                : tree.with("vote-threshold", "1").with("read-pattern", "fifo").with("resync", "on");
+        Options tree = Options.EMPTY
+                .with("driver", "quorum")
+                .with("children", new Option.Items(children))
+                .with("vote-threshold", cell.has(Kind.QUORUM_3) ? "2" : "1");
         opened = Registry.ofCore().open(graph, tree, Inherited.NOTHING);
     }
 
@@ -111,10 +130,17 @@ final class Quorum extends Redundancy {
 
     @Override
     void crash(List<Integer> copies) {
+        List<String> places = copies().stream().map(it -> link(it).resolve(IMAGE).toString()).toList();
+        List<FaultyDrive> serverState = HostStates.usual().find(places).stream()
+                .map(it -> new FaultyDrive(FaultyDrive.Kind.POWERLESS, it, 0))
+                .toList();
         try {
+            assertFalse(serverState.isEmpty(), "the server has no state file");
             close();
         } catch (BlockException _) {
             // The drives reject the last flush.
+        } finally {
+            serverState.forEach(FaultyDrive::close);
         }
     }
 
@@ -134,12 +160,10 @@ final class Quorum extends Redundancy {
                                 Preparation.NONE,
                                 (_, _) -> {});
             }
-            boolean isCurrent =
-                    device().status().stream().allMatch(it -> it.state().compareTo(ChildStatus.State.DAMAGED) <= 0);
-            if (!isCurrent && judge.waives(Clause.DECIDED)) {
-                repair();
-            }
-            return isCurrent;
+            // The resync cannot copy a block that no child has, until the client writes it again.
+            boolean hasLostBlock = judge.waives(Clause.GOOD_COPY) && status(victim).state() == ChildStatus.State.DAMAGED;
+            return hasLostBlock
+                    || device().status().stream().allMatch(it -> it.state().compareTo(ChildStatus.State.DAMAGED) <= 0);
         });
     }
 
@@ -151,16 +175,14 @@ final class Quorum extends Redundancy {
     @Override
     boolean verify() throws BlockException {
         return device().verify(false, null, (_, _) -> {}) == 0
-                && device().status().stream().allMatch(it -> it.state() == ChildStatus.State.IN_SYNC);
+                && device().status().stream().allMatch(it -> it.state() == ChildStatus.State.IN_SYNC)
+                && device().stateProblems().isEmpty()
+                && device().uncheckedBytes().orElseThrow() == 0;
     }
 
     @Override
     void repair() throws BlockException {
-        if (device().verify(true, null, (_, _) -> {}) > 0) {
-            judge.breach(Clause.DECIDED, "the repair needs --prefer");
-            int good = cell.victim() == 0 ? copies().getLast() : 0;
-            assertEquals(0, device().verify(true, status(good).name(), (_, _) -> {}));
-        }
+        assertEquals(0, device().verify(true, null, (_, _) -> {}), "the bytes whose repair needs --prefer");
     }
 
     @Override
@@ -178,6 +200,6 @@ final class Quorum extends Redundancy {
                 ? ""
                 : device().status().stream()
                         .map(it -> "%n    %s: %s".formatted(it.state(), it.problem()))
-                        .collect(Collectors.joining());
+                        .collect(Collectors.joining("", "", "; " + device().stateProblems() + ", unchecked: " + device().uncheckedBytes()));
     }
 }

@@ -90,6 +90,12 @@ abstract class Redundancy implements Closeable {
         return part != Part.DATA || offset == Scenario.DAMAGED;
     }
 
+    /// Returns the offset of the first block's checksum in the first file of that part.
+    abstract int firstChecksum();
+
+    /// Begins to record the checksums that a copy does not sync.
+    abstract UnsyncedChecksums watchChecksums(int copy) throws IOException;
+
     /// Starts on empty images, and returns when all are in sync.
     abstract void create() throws Exception;
 

@@ -40,6 +40,7 @@ class RedundancyContractIT {
                 .redirectOutput(logs.resolve("cells").toFile())
                 .redirectError(logs.resolve("log").toFile());
         builder.environment().put("LD_PRELOAD", library.toString());
+        builder.environment().put("LOCKSTEP_STATE_DIR", drives.resolve("state").toString());
         Process runner = builder.start();
         try {
             int status = runner.waitFor();

@@ -156,9 +156,9 @@ final class Scenario implements Redundancy.Judge, Closeable {
             }
         }
         snapshots.keySet().forEach(id -> nodes().awaitSnapshot(id));
-        if (!cell.kind().isQuorum() && cell.has(Operation.CRASH, Operation.CRASH_OF_PEER, Operation.CRASH_OF_ALL)) {
+        if (cell.has(Operation.CRASH, Operation.CRASH_OF_PEER, Operation.CRASH_OF_ALL)) {
             for (int copy : disk.copies()) {
-                unsynced.put(copy, new UnsyncedChecksums(disk.host(copy).resolve("state.crc")));
+                unsynced.put(copy, disk.watchChecksums(copy));
             }
         }
         write(0, BLOCK, WriteFlag.DURABLE);

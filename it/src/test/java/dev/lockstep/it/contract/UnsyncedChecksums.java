@@ -8,28 +8,34 @@ import java.nio.file.Path;
 import java.util.Arrays;
 import java.util.Random;
 
-/// The checksums and seals that a node writes from now on, which a power cut may lose or tear. One thread uses it.
+/// The checksums, seals and log entries that a copy receives from now on, which a power cut may lose or tear. One thread uses it.
 final class UnsyncedChecksums implements AutoCloseable {
     private final Path file;
+    private final int firstOffset;
     private final FaultyDrive syncs;
 
     /// Empty if an earlier cell has deleted the file.
     private final byte[] before;
 
-    UnsyncedChecksums(Path file) throws IOException {
+    /// @param firstOffset where the unsynced part of the file begins
+    UnsyncedChecksums(Path file, int firstOffset) throws IOException {
         this.file = file;
+        this.firstOffset = firstOffset;
         syncs = new FaultyDrive(FaultyDrive.Kind.COUNT_SYNCS, file, 0);
         before = Files.exists(file) ? Files.readAllBytes(file) : new byte[0];
     }
 
     /// Gives some sectors their former content, unless the file has been synced. The node has crashed.
     void lose(Random random) throws IOException {
-        if (syncs.end() > 0) {
+        if (syncs.end() > 0 || before.length == 0) {
             return;
         }
-        for (int at = Injury.FIRST_CHECKSUM; at < before.length; at += SECTOR_BYTES) {
-            if (random.nextBoolean()) {
-                Injury.overwrite(file, at, Arrays.copyOfRange(before, at, Math.min(before.length, at + SECTOR_BYTES)));
+        byte[] now = Files.readAllBytes(file);
+        byte[] former = Arrays.copyOf(before, now.length);
+        for (int at = firstOffset; at < now.length; at += SECTOR_BYTES) {
+            int end = Math.min(now.length, at + SECTOR_BYTES);
+            if (random.nextBoolean() && !Arrays.equals(former, at, end, now, at, end)) {
+                Injury.overwrite(file, at, Arrays.copyOfRange(former, at, end));
             }
         }
     }
