@@ -106,7 +106,7 @@ public abstract class HungFilesFixture {
     }
 
     String quorum() throws IOException {
-        return "quorum:2/3,repair,io-timeout=4:%s:%s:%s"
+        return "quorum:2/3,io-timeout=4:%s:%s:%s"
                 .formatted(image(files.root, "a"), image(directory, "b"), image(directory, "c"));
     }
 

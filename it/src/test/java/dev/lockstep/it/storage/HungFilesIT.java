@@ -1,5 +1,6 @@
 package dev.lockstep.it.storage;
 
+import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
@@ -9,6 +10,9 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.block.Ports;
+import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.quorum.QuorumSettings;
+import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.it.Lockstep;
 import dev.lockstep.it.Monitor;
 import dev.lockstep.it.Peer;
@@ -121,6 +125,30 @@ class HungFilesIT extends HungFilesFixture {
         checkLacksChild(server, port);
     }
 
+    /// The drive holds an image, a state and checksums, none of which the restarted server has read yet.
+    @ParameterizedTest
+    @ValueSource(booleans = {true, false})
+    void a_hung_drive_costs_a_mirror_one_time_out(boolean readsFirst) throws Exception {
+        mount(Kind.SILENT);
+        String mirror = "quorum:1/2:%s:%s".formatted(image(files.root, "a"), image(directory, "b"));
+        Tool.succeed("io", "-f", "raw", "-c", "write 0 8M", mirror);
+        RemoteDevice client = connect(serve(Ports.free(), "--format=raw", "--cache=none", mirror).uri());
+        Duration timeout = QuorumSettings.IO_TIMEOUT_DEFAULT;
+        files.hang();
+        long began = System.nanoTime();
+        if (readsFirst) {
+            client.read(6 << 20, ByteBuffer.allocate(BLOCK));
+        }
+        // A second time-out that begins in this period ends after the limit below.
+        await().pollInSameThread().forever().until(() -> {
+            client.write(512, ByteBuffer.allocate(512), WriteFlag.DURABLE);
+            client.read(6 << 20, ByteBuffer.allocate(BLOCK));
+            return System.nanoTime() - began > timeout.plusSeconds(4).toNanos();
+        });
+        Duration elapsed = Duration.ofNanos(System.nanoTime() - began);
+        assertTrue(elapsed.compareTo(timeout.multipliedBy(2)) < 0, elapsed::toString);
+    }
+
     @ParameterizedTest
     @ValueSource(strings = {"raw", "qcow2"})
     void a_quorum_starts_without_a_child(String format) throws Exception {
@@ -141,7 +169,7 @@ class HungFilesIT extends HungFilesFixture {
                 StorageDaemon.OURS,
                 "--blockdev=driver=file,node-name=a,filename=" + image(files.root, "a"),
                 "--blockdev=driver=file,node-name=b,filename=" + image(directory, "b"),
-                "--blockdev=driver=quorum,node-name=q,vote-threshold=1,resync=on,io-timeout=4,children.0=a,children.1=b",
+                "--blockdev=driver=quorum,node-name=q,vote-threshold=1,io-timeout=4,children.0=a,children.1=b",
                 "--nbd-server=addr.type=unix,addr.path=nbd.sock"));
         files.hang();
         opened.add(daemon.monitor())
@@ -165,7 +193,7 @@ class HungFilesIT extends HungFilesFixture {
         StorageDaemon daemon = opened.add(StorageDaemon.start(
                 directory,
                 StorageDaemon.OURS,
-                "--blockdev=driver=quorum,node-name=q,vote-threshold=1,resync=on,io-timeout=4,cache.no-flush=" + noFlush
+                "--blockdev=driver=quorum,node-name=q,vote-threshold=1,io-timeout=4,cache.no-flush=" + noFlush
                         + ",children.0.driver=file,children.0.filename=" + image(files.root, "a")
                         + ",children.1.driver=file,children.1.filename=" + image(directory, "b"),
                 "--blockdev=driver=qcow2,node-name=top,file.driver=file,file.filename=" + overlay,
@@ -204,7 +232,7 @@ class HungFilesIT extends HungFilesFixture {
         StorageDaemon daemon = opened.add(StorageDaemon.start(
                 directory,
                 StorageDaemon.OURS,
-                "--blockdev=driver=quorum,node-name=q,vote-threshold=1,resync=on,io-timeout=4,cache.direct=on"
+                "--blockdev=driver=quorum,node-name=q,vote-threshold=1,io-timeout=4,cache.direct=on"
                         + ",children.0.driver=file,children.0.filename=" + image(files.root, "a")
                         + ",children.1.driver=file,children.1.filename=" + image(directory, "b"),
                 "--blockdev=driver=file,node-name=c,filename=" + image(directory, "c"),
