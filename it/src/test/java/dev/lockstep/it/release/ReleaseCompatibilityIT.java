@@ -16,6 +16,7 @@ import dev.lockstep.it.backup.S3Server;
 import dev.lockstep.it.pair.Pair;
 import java.io.IOException;
 import java.nio.file.Files;
+import java.nio.file.Path;
 import java.util.List;
 import java.util.Map;
 import java.util.function.Function;
@@ -124,14 +125,37 @@ class ReleaseCompatibilityIT extends ReleasedServers {
         int port = Ports.free();
         Lockstep server = start("nbd -t -e 0 -f raw -k %1$s/nbd --monitor unix:%1$s/qmp --metrics=" + port
                 + " quorum:2/3,read-pattern=fifo" + children);
-        JsonNode status = execute("qmp", "query-quorum", "{}");
-        assertEquals("outdated", status.at("/0/state").asString(), status::toString);
         assertEquals(1, read(server.uri(), 0));
         assertEquals(2, read(server.uri(), MIB));
-        Tool.succeed(words("quorum verify --repair --monitor unix:%1$s/qmp"));
+        awaitResyncOfFirstChild();
         assertEquals(2, readFile("a.raw", MIB));
         observe("quorum", "qmp", "query-quorum", port);
         interfaces.assertCompatible("quorum");
+    }
+
+    @ParameterizedTest
+    @FieldSource("SINCE_BETA6")
+    void a_degraded_quorum_gets_checksums_from_its_two_children(String release) throws Exception {
+        unpack(release, "quorum");
+        Path away = Files.createDirectory(directory.resolve("away"));
+        moveFirstChild(directory, away);
+        Lockstep server = start(
+                "nbd -t -e 0 -f raw -k %1$s/nbd --monitor unix:%1$s/qmp quorum:2/3:%1$s/a.raw:%1$s/b.raw:%1$s/c.raw");
+        awaitChecksums();
+
+        // Only the checksum can decide between two children.
+        changeUnnoticed("b.raw", MIB);
+        assertEquals(2, read(server.uri(), MIB));
+        moveFirstChild(away, directory);
+        awaitChildrenInSync();
+        assertEquals(2, readFile("a.raw", MIB));
+        assertEquals(2, readFile("b.raw", MIB));
+    }
+
+    private static void moveFirstChild(Path from, Path to) throws IOException {
+        for (String name : List.of("a.raw.quorum", "a.raw")) {
+            Files.move(from.resolve(name), to.resolve(name));
+        }
     }
 
     @ParameterizedTest

@@ -1,6 +1,8 @@
 package dev.lockstep.it.release;
 
 import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.it.Lockstep;
 import dev.lockstep.it.Monitor;
@@ -18,6 +20,7 @@ import java.nio.file.attribute.FileTime;
 import java.time.Duration;
 import java.util.ArrayDeque;
 import java.util.Deque;
+import java.util.List;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.io.TempDir;
@@ -117,6 +120,31 @@ abstract class ReleasedServers {
         try (Monitor client = new Monitor(socket(monitor))) {
             return client.execute(command, arguments);
         }
+    }
+
+    /// Waits until the quorum at the monitor `qmp` has a checksum for every block.
+    void awaitChecksums() {
+        await().atMost(LIMIT).untilAsserted(() -> {
+            JsonNode status = execute("qmp", "quorum-status", "{}").required(0);
+            assertEquals(0, status.path("unchecked-bytes").asLong(-1), status::toString);
+        });
+    }
+
+    /// Waits until the three children of the quorum at the monitor `qmp` are in sync, and have checksums.
+    void awaitChildrenInSync() {
+        await().atMost(LIMIT)
+                .untilAsserted(() -> assertEquals(
+                        List.of("in-sync", "in-sync", "in-sync"),
+                        execute("qmp", "query-quorum", "{}").findValuesAsString("state")));
+        awaitChecksums();
+    }
+
+    /// Checks that the state shows the first child to be outdated. A child that was outvoted instead has a fault.
+    void awaitResyncOfFirstChild() {
+        awaitChildrenInSync();
+        JsonNode first = execute("qmp", "query-quorum", "{}").required(0);
+        assertTrue(first.required("repaired-bytes").asLong() > 0, first::toString);
+        assertEquals(0, first.required("faults").asLong(), first::toString);
     }
 
     static int read(String uri, long offset) throws IOException {

@@ -53,15 +53,20 @@ class ReleasedStateIT extends ReleasedServers {
     void a_healthy_quorum_has_all_children_in_sync(String release) throws IOException {
         unpack(release, "quorum-healthy");
         Lockstep server = startQuorum("%1$s/a.raw");
-        awaitChildren("in-sync", "in-sync", "in-sync");
-        assertServesAndRepairs(server, diskWith(0, 1));
+        awaitChildrenInSync();
+        assertEquals(List.of("0", "0", "0"), execute("qmp", "query-quorum", "{}").findValuesAsString("repaired-bytes"));
+        // Reads come from this child.
+        Rot.flip(directory.resolve("a.raw"), 0);
+        assertArrayEquals(diskWith(0, 1), readAll(server.uri()));
+        assertChildrenHave(diskWith(0, 1));
     }
 
     @ParameterizedTest
     @FieldSource("RELEASES")
     void a_quorum_remembers_scattered_missed_writes(String release) throws IOException {
         unpack(release, "quorum-scattered");
-        Lockstep server = startQuorum("%1$s/a.raw");
+        // A read-only quorum does not resynchronise.
+        Lockstep server = startQuorum("%1$s/a.raw", "-r");
         JsonNode first = execute("qmp", "query-quorum", "{}").required(0);
         assertEquals("outdated", first.path("state").asString(), first::toString);
         try (RemoteDevice disk = RemoteDevice.open(RemoteOptions.of(NbdUri.parse(server.uri())))) {
@@ -85,8 +90,7 @@ class ReleasedStateIT extends ReleasedServers {
         Arrays.fill(expected, MIB, 2 * MIB, (byte) 2);
         Lockstep _ = start("nbd -t -f raw -b " + host + " -p 10881 %1$s/a.raw");
         Lockstep server = startQuorum("nbd://" + host + ":10881");
-        awaitChildren("outdated", "in-sync", "in-sync");
-        assertServesAndRepairs(server, expected);
+        assertServesAndResyncs(server, expected);
     }
 
     @ParameterizedTest
@@ -118,8 +122,7 @@ class ReleasedStateIT extends ReleasedServers {
         Lockstep _ = start("nbd -t -e 0 -f raw -b " + host + " -p 10883 %1$s/c.raw");
         Lockstep server = start("nbd -t -e 0 -f raw -k %1$s/nbd --monitor unix:%1$s/qmp"
                 + " quorum:2/3,read-pattern=fifo:%1$s/a.raw:nbd://HOST:10882:nbd://HOST:10883".replace("HOST", host));
-        awaitChildren("outdated", "in-sync", "in-sync");
-        assertServesAndRepairs(server, diskWith(0, 1, MIB, 2));
+        assertServesAndResyncs(server, diskWith(0, 1, MIB, 2));
     }
 
     /// The children have other paths now, so only the marks beside them show that they lack later writes.
@@ -286,21 +289,18 @@ class ReleasedStateIT extends ReleasedServers {
     }
 
     /// Reads come from the first child without a vote, unless the state shows that it is outdated.
-    private Lockstep startQuorum(String first) {
+    private Lockstep startQuorum(String first, String... options) {
         return start("nbd -t -e 0 -f raw -k %1$s/nbd --monitor unix:%1$s/qmp quorum:2/3,read-pattern=fifo:" + first
-                + ":%1$s/b.raw:%1$s/c.raw");
+                + ":%1$s/b.raw:%1$s/c.raw", options);
     }
 
-    private void awaitChildren(String... states) {
-        await().atMost(LIMIT)
-                .untilAsserted(() -> assertEquals(
-                        List.of(states), execute("qmp", "query-quorum", "{}").findValuesAsString("state")));
-    }
-
-    private void assertServesAndRepairs(Lockstep quorum, byte[] expected) throws IOException {
+    private void assertServesAndResyncs(Lockstep quorum, byte[] expected) throws IOException {
         assertArrayEquals(expected, readAll(quorum.uri()));
-        Tool.succeed(words("quorum verify --repair --monitor unix:%1$s/qmp"));
-        awaitChildren("in-sync", "in-sync", "in-sync");
+        awaitResyncOfFirstChild();
+        assertChildrenHave(expected);
+    }
+
+    private void assertChildrenHave(byte[] expected) throws IOException {
         for (String child : List.of("a.raw", "b.raw", "c.raw")) {
             assertArrayEquals(expected, Files.readAllBytes(directory.resolve(child)), child);
         }
