@@ -37,7 +37,7 @@ class DaemonStack extends Stack {
         } else if (chosen.is(STACK, "quorum-above")) {
             children.addAll(
                     List.of(image, createImage(size), scenario.images.holding(chosen.get(SECOND), initial, false)));
-            ObjectNode quorum = scenario.storage.quorum("quorum");
+            ObjectNode quorum = Storage.quorum();
             children.forEach(it -> quorum.withArray("children").add(it.node()));
             image = Image.of(quorum, false);
         }

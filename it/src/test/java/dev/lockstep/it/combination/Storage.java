@@ -89,10 +89,7 @@ final class Storage implements AutoCloseable {
     /// Returns a quorum of three new locations.
     Location allocateQuorum(String name, long capacityBytes) throws Exception {
         StringBuilder text = new StringBuilder("quorum:2/3");
-        ObjectNode node = quorum(name);
-        if (node.has("state")) {
-            text.append(",state=").append(node.get("state").asString());
-        }
+        ObjectNode node = quorum();
         for (int i = 0; i < 3; i++) {
             Location child = allocate(name + i, capacityBytes);
             text.append(':').append(child.name());
@@ -102,11 +99,8 @@ final class Storage implements AutoCloseable {
     }
 
     /// Returns the options of a quorum, without its children.
-    ObjectNode quorum(String name) {
-        ObjectNode node = Cli.json("{'driver':'quorum','vote-threshold':2}");
-        return hasFixedSize()
-                ? node.put("state", drive.root.resolve(name + ".state").toString())
-                : node;
+    static ObjectNode quorum() {
+        return Cli.json("{'driver':'quorum','vote-threshold':2}");
     }
 
     /// Allocates space for the images that have just been created, also if their format has no such option.

@@ -140,6 +140,10 @@ class NfsIT {
 
     /// Serves new files on three servers.
     private void create(Mount first, int timeoutSeconds) throws Exception {
+        create(first, "'io-timeout': " + timeoutSeconds);
+    }
+
+    private void create(Mount first, String options) throws Exception {
         image = "disk" + ++tests;
         List<Mount> mounts = Stream.concat(Stream.of(first), Arrays.stream(Mount.values()))
                 .distinct()
@@ -147,7 +151,7 @@ class NfsIT {
                 .toList();
         List<String> files = mounts.stream().map(it -> it.onClient(image)).toList();
         copies = mounts.stream().map(it -> it.onServer(image)).toList();
-        describe("'rewrite-corrupted': true, 'io-timeout': " + timeoutSeconds, "file", files);
+        describe(options, "file", files);
         guest.run("truncate -s %d %s".formatted(SIZE, String.join(" ", files)));
         expected = new byte[SIZE];
         start();
@@ -227,8 +231,9 @@ class NfsIT {
 
     @ParameterizedTest
     @EnumSource(names = {"HARD_3", "HARD_4"})
-    void a_flipped_bit_is_outvoted_and_repaired(Mount mount) throws Exception {
-        create(mount, 60);
+    void a_flipped_bit_is_repaired(Mount mount) throws Exception {
+        // By default, a read would avoid the damaged child if that is slow.
+        create(mount, "'read-pattern': 'quorum', 'io-timeout': 60");
         guest.run("printf '\\3' | dd of=%s bs=1 seek=5000 conv=notrunc".formatted(mount.onServer(image)));
 
         io("read", 0, 1);
@@ -389,9 +394,10 @@ class NfsIT {
 
         assertEquals(3, recorded.lines().count(), recorded);
         assertEquals(recorded, guest.run(identities));
+        io("read", 1, 2);
+        awaitInSync();
         assertEquals(
                 List.of("0", "" + STEP_BYTES, "0"),
-                execute("query-quorum", "{}").findValuesAsString("outdated-bytes"));
-        io("read", 1, 2);
+                execute("query-quorum", "{}").findValuesAsString("repaired-bytes"));
     }
 }

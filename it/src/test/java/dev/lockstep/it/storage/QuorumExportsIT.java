@@ -80,7 +80,7 @@ class QuorumExportsIT {
             awaitInSync();
         }
         io(quorum, "write -P 8 0 1M");
-        assertEquals("first-start identified identified", children("admission"));
+        assertEquals("similar identified identified", children("admission"));
     }
 
     @Test
@@ -96,7 +96,7 @@ class QuorumExportsIT {
         assertEquals(0, first.terminate());
 
         Lockstep second = keep(Lockstep.start(command));
-        assertEquals("unchanged unchanged named", children("admission"));
+        assertEquals("unchanged unchanged similar", children("admission"));
         assertTrue(Files.exists(directory.resolve("b.quorum")));
 
         assertEquals(0, previous.terminate());
@@ -150,7 +150,7 @@ class QuorumExportsIT {
     }
 
     private String[] serving(String second, String third) {
-        return "nbd -f raw -t -k %1$s/disk.sock --monitor unix:%1$s/qmp quorum:2/3,repair:%1$s/a:%2$s:%3$s"
+        return "nbd -f raw -t -k %1$s/disk.sock --monitor unix:%1$s/qmp quorum:2/3:%1$s/a:%2$s:%3$s"
                 .formatted(directory, second, third)
                 .split(" ", -1);
     }
