@@ -58,7 +58,10 @@ final class Injury implements AutoCloseable {
         place = "nothing new";
         switch (cell.damage()) {
             case GARBAGE -> {
-                overwrite(host.resolve(globs.getFirst()), disk.firstChecksum(), BlockDeviceContract.randomBytes(random, 512));
+                overwrite(
+                        host.resolve(globs.getFirst()),
+                        disk.firstChecksum(),
+                        BlockDeviceContract.randomBytes(random, 512));
                 place = globs.getFirst();
             }
             case ROT, READ_ERROR, SLOW_READ_ERROR, DROPPED_WRITE -> {

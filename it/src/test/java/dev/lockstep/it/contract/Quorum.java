@@ -130,7 +130,8 @@ final class Quorum extends Redundancy {
 
     @Override
     void crash(List<Integer> copies) {
-        List<String> places = copies().stream().map(it -> link(it).resolve(IMAGE).toString()).toList();
+        List<String> places =
+                copies().stream().map(it -> link(it).resolve(IMAGE).toString()).toList();
         List<FaultyDrive> serverState = HostStates.usual().find(places).stream()
                 .map(it -> new FaultyDrive(FaultyDrive.Kind.POWERLESS, it, 0))
                 .toList();
@@ -161,7 +162,8 @@ final class Quorum extends Redundancy {
                                 (_, _) -> {});
             }
             // The resync cannot copy a block that no child has, until the client writes it again.
-            boolean hasLostBlock = judge.waives(Clause.GOOD_COPY) && status(victim).state() == ChildStatus.State.DAMAGED;
+            boolean hasLostBlock =
+                    judge.waives(Clause.GOOD_COPY) && status(victim).state() == ChildStatus.State.DAMAGED;
             return hasLostBlock
                     || device().status().stream().allMatch(it -> it.state().compareTo(ChildStatus.State.DAMAGED) <= 0);
         });
@@ -200,6 +202,7 @@ final class Quorum extends Redundancy {
                 ? ""
                 : device().status().stream()
                         .map(it -> "%n    %s: %s".formatted(it.state(), it.problem()))
-                        .collect(Collectors.joining("", "", "; " + device().stateProblems() + ", unchecked: " + device().uncheckedBytes()));
+                        .collect(Collectors.joining(
+                                "", "", "; " + device().stateProblems() + ", unchecked: " + device().uncheckedBytes()));
     }
 }

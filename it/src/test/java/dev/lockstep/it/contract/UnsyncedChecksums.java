@@ -8,7 +8,8 @@ import java.nio.file.Path;
 import java.util.Arrays;
 import java.util.Random;
 
-/// The checksums, seals and log entries that a copy receives from now on, which a power cut may lose or tear. One thread uses it.
+/// The checksums, seals and log entries that a copy receives from now on, which a power cut may lose or tear.
+/// One thread uses it.
 final class UnsyncedChecksums implements AutoCloseable {
     private final Path file;
     private final int firstOffset;

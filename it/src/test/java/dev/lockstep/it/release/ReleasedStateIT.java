@@ -54,7 +54,8 @@ class ReleasedStateIT extends ReleasedServers {
         unpack(release, "quorum-healthy");
         Lockstep server = startQuorum("%1$s/a.raw");
         awaitChildrenInSync();
-        assertEquals(List.of("0", "0", "0"), execute("qmp", "query-quorum", "{}").findValuesAsString("repaired-bytes"));
+        assertEquals(
+                List.of("0", "0", "0"), execute("qmp", "query-quorum", "{}").findValuesAsString("repaired-bytes"));
         // Reads come from this child.
         Rot.flip(directory.resolve("a.raw"), 0);
         assertArrayEquals(diskWith(0, 1), readAll(server.uri()));
@@ -290,8 +291,10 @@ class ReleasedStateIT extends ReleasedServers {
 
     /// Reads come from the first child without a vote, unless the state shows that it is outdated.
     private Lockstep startQuorum(String first, String... options) {
-        return start("nbd -t -e 0 -f raw -k %1$s/nbd --monitor unix:%1$s/qmp quorum:2/3,read-pattern=fifo:" + first
-                + ":%1$s/b.raw:%1$s/c.raw", options);
+        return start(
+                "nbd -t -e 0 -f raw -k %1$s/nbd --monitor unix:%1$s/qmp quorum:2/3,read-pattern=fifo:" + first
+                        + ":%1$s/b.raw:%1$s/c.raw",
+                options);
     }
 
     private void assertServesAndResyncs(Lockstep quorum, byte[] expected) throws IOException {

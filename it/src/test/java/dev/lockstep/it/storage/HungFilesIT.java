@@ -12,7 +12,6 @@ import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.block.Ports;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.quorum.QuorumSettings;
-import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.it.Lockstep;
 import dev.lockstep.it.Monitor;
 import dev.lockstep.it.Peer;
@@ -132,7 +131,8 @@ class HungFilesIT extends HungFilesFixture {
         mount(Kind.SILENT);
         String mirror = "quorum:1/2:%s:%s".formatted(image(files.root, "a"), image(directory, "b"));
         Tool.succeed("io", "-f", "raw", "-c", "write 0 8M", mirror);
-        RemoteDevice client = connect(serve(Ports.free(), "--format=raw", "--cache=none", mirror).uri());
+        RemoteDevice client = connect(
+                serve(Ports.free(), "--format=raw", "--cache=none", mirror).uri());
         Duration timeout = QuorumSettings.IO_TIMEOUT_DEFAULT;
         files.hang();
         long began = System.nanoTime();

@@ -74,7 +74,9 @@ class QuorumLimitsIT extends QuorumServers {
                 Releases.TESTED, "disk", "-f raw --cache none quorum:2/3,read-pattern=%s:@a:@b:@c".formatted(pattern));
         awaitProtected("disk");
 
-        Peer.run(new ProcessBuilder("/usr/bin/python3", "-c", READERS, server.uri()), Lockstep.RUN_LIMIT.multipliedBy(4))
+        Peer.run(
+                        new ProcessBuilder("/usr/bin/python3", "-c", READERS, server.uri()),
+                        Lockstep.RUN_LIMIT.multipliedBy(4))
                 .expectSuccess();
 
         String status = Files.readString(Path.of("/proc/%d/status".formatted(server.pid())));

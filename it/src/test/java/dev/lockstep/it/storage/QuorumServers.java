@@ -78,8 +78,9 @@ public abstract class QuorumServers {
     }
 
     protected Lockstep serve(Path launcher, String name, String arguments) {
-        String command = "LOCKSTEP_STATE_DIR=@%1$s.state %2$s nbd -t -e 0 -k @%1$s.sock --monitor unix:@%1$s.qmp %3$s";
-        return opened.add(Lockstep.start(Path.of("env"), words(command.formatted(name, launcher, arguments))));
+        String command = "LOCKSTEP_STATE_DIR=@%1$s.state %2$s nbd -t -e 0 -k @%1$s.sock --monitor unix:@%1$s.qmp %3$s"
+                .formatted(name, launcher, arguments);
+        return opened.add(Lockstep.start(Path.of("env"), words(command)));
     }
 
     protected static String uri(String server) {
@@ -169,7 +170,8 @@ public abstract class QuorumServers {
 
     private static void assertCountsRepair(JsonNode before, JsonNode after) {
         for (String counter : List.of("faults", "repaired-bytes")) {
-            assertTrue(after.required(counter).asLong() > before.required(counter).asLong(), before + " " + after);
+            assertTrue(
+                    after.required(counter).asLong() > before.required(counter).asLong(), before + " " + after);
         }
     }
 }
