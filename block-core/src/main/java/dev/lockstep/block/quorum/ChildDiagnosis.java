@@ -91,6 +91,9 @@ final class ChildDiagnosis {
             problem = "this quorum child is read-only. " + remedy;
         } else if (voter.isWriteOnly()) {
             state = State.WRITE_ONLY;
+        } else if (voter.hasReconnected()) {
+            state = State.RECONCILING;
+            problem = "this quorum child has reconnected, and is being checked";
         } else if (replaced != null) {
             state = State.OUTDATED;
             problem = "this quorum child is being filled to replace %s; %d bytes remain".formatted(replaced, outdated);
