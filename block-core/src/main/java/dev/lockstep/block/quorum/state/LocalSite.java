@@ -106,8 +106,12 @@ public final class LocalSite implements ImageSite {
 
     @Override
     public @Nullable BlockDevice readState() throws IOException {
-        boolean isAbsent = FileCalls.call(() -> Files.notExists(locate(), NOFOLLOW_LINKS));
-        return isAbsent ? null : FileDevice.open(FileOptions.of(state).sharedWithWriters());
+        return isAbsent() ? null : FileDevice.open(FileOptions.of(state).sharedWithWriters());
+    }
+
+    /// A device has no state in a state directory that this process cannot enter.
+    private boolean isAbsent() throws IOException {
+        return FileCalls.call(() -> Files.notExists(locate(), NOFOLLOW_LINKS) || (isOfDevice && !Files.exists(state)));
     }
 
     @Override
@@ -164,7 +168,7 @@ public final class LocalSite implements ImageSite {
     @Override
     public void deleteState() throws IOException {
         requireDeletable();
-        if (FileCalls.call(() -> Files.deleteIfExists(state))) {
+        if (!isAbsent() && FileCalls.call(() -> Files.deleteIfExists(state))) {
             DirectorySync.parentOf(state);
         }
     }
