@@ -43,6 +43,7 @@ import java.util.UUID;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.Consumer;
+import java.util.function.Predicate;
 import java.util.function.UnaryOperator;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
@@ -331,6 +332,14 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
     public void resumeReplacement(String next, Progress progress) throws BlockException {
         Voter voter = find(next);
         runReplacement(voter.source, replacement -> replacement.finish(voter, progress));
+    }
+
+    /// Returns whether a child has taken the place of an image, which a test recognises by its path or URI.
+    public boolean hasReplaced(String child, Predicate<String> isImage) {
+        return ledger.all().stream()
+                .filter(it -> it.isCalled(child))
+                .flatMap(it -> it.former.stream())
+                .anyMatch(it -> isImage.test(it.place()));
     }
 
     private void runReplacement(ChildSource next, AbandonableCalls.Action<Replacement> steps) throws BlockException {

@@ -31,7 +31,7 @@ public record HostStates(List<Path> directories) {
     }
 
     /// Returns the state file of the block device with an identity, which need not exist.
-    Path ofDevice(String identity) {
+    public Path ofDevice(String identity) {
         List<Path> paths = paths("device", identity);
         return paths.stream().filter(Files::exists).findFirst().orElse(paths.getFirst());
     }
