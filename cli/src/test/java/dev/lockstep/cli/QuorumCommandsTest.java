@@ -10,6 +10,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.quorum.state.HostStates;
 import dev.lockstep.control.Daemon;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.KeyValues;
@@ -72,9 +73,9 @@ class QuorumCommandsTest {
         Files.delete(directory.resolve("b"));
         Files.delete(directory.resolve("b.quorum"));
 
-        expect(2, "State files: 2", "quorum status " + NAME);
+        expect(2, "State files: 3", "quorum status " + NAME);
         expect(2, "\"offline\"", "quorum status --json " + NAME);
-        expect(0, "quorum:2/3,repair:@a:@d:@c", "quorum replace " + NAME + " @b @d");
+        expect(0, "quorum:2/3,repair:@a:@d:@c", "quorum replace --json " + NAME + " @b @d");
 
         assertArrayEquals(data, read("d"));
         expect(0, "All children agree", "quorum verify quorum:2/3:@a:@d:@c");
@@ -85,11 +86,11 @@ class QuorumCommandsTest {
     void a_child_is_replaced_under_its_own_name() throws IOException {
         expect(1, "--force", "quorum replace " + NAME + " @b @b");
         corrupt("b", 1);
-        expect(0, NAME, "quorum replace --force " + NAME + " @b @b");
+        expect(0, "Replaced @b with @b.", "quorum replace --force " + NAME + " @b @b");
         assertArrayEquals(data, read("b"));
 
         Files.delete(directory.resolve("b"));
-        expect(0, NAME, "quorum replace " + NAME + " @b @b");
+        expect(0, "Replaced @b with @b.", "quorum replace " + NAME + " @b @b");
         assertArrayEquals(data, read("b"));
     }
 
@@ -107,7 +108,7 @@ class QuorumCommandsTest {
         expect(1, "@link", replace + " @b @link --force");
         assertEquals("precious", Files.readString(directory.resolve("d")));
 
-        expect(0, "quorum:2/3,repair:@a:@d:@c", replace + " @b @d --force");
+        expect(0, "quorum:2/3,repair:@a:@d:@c", replace + " @b @d --force --json");
         assertArrayEquals(data, read("d"));
     }
 
@@ -124,6 +125,13 @@ class QuorumCommandsTest {
 
         corrupt("a", 1);
         corrupt("b", 2);
+        expect(0, "All children agree", verify + " --repair");
+        assertArrayEquals(data, read("a"));
+
+        corrupt("a", 1);
+        corrupt("b", 2);
+        corrupt("c", 3);
+        data[0] ^= 3;
         expect(2, "512 bytes have no majority", verify + " --repair");
         expect(1, "requires --repair", verify + " --prefer @c");
         expect(1, "@x", verify + " --repair --prefer @x");
@@ -163,6 +171,8 @@ class QuorumCommandsTest {
     void img_check_keeps_the_preferred_child() throws IOException {
         corrupt("a", 1);
         corrupt("b", 2);
+        corrupt("c", 3);
+        data[0] ^= 3;
         expect(2, "1 sectors have no majority", "img check -f raw -r all " + NAME);
         expect(0, "No errors", "img check -f raw -r all --prefer @c " + NAME);
         assertArrayEquals(data, read("a"));
@@ -202,7 +212,7 @@ class QuorumCommandsTest {
         for (String file : List.of("a", "b", "c", "source")) {
             assertArrayEquals(data, read(file));
         }
-        expect(0, "State files: 3", "quorum status " + NAME);
+        expect(0, "State files: 4", "quorum status " + NAME);
     }
 
     @Slow
@@ -241,7 +251,7 @@ class QuorumCommandsTest {
                         "blockdev-add",
                         new ImageSpec(expand(NAME), format, false).tree().with("node-name", "top"));
         expect(0, "", "ctl" + MONITOR + " block_resize node-name=top size=3145728");
-        expect(0, "quorum:2/3,repair:@a:@d:@c", "quorum replace" + MONITOR + " @b @d");
+        expect(0, "quorum:2/3,repair:@a:@d:@c", "quorum replace --json" + MONITOR + " @b @d");
         stopServers();
 
         expect(0, "No errors", "img check" + image.replace("@b", "@d"));
@@ -357,8 +367,8 @@ class QuorumCommandsTest {
             disk.write(0, ByteBuffer.allocate(4096), WriteFlag.DURABLE);
             return true;
         });
-        Thread.startVirtualThread(write);
-        await().until(() -> read("x")[0] == 0);
+        Thread writer = Thread.startVirtualThread(write);
+        await().until(() -> writer.getState() != Thread.State.RUNNABLE);
 
         Daemon _ = export(isSame ? "source" : "other");
         assertTrue(write.get());
@@ -366,7 +376,8 @@ class QuorumCommandsTest {
         servers.remove(daemon);
         servers.push(daemon);
 
-        expect(isSame ? 0 : 2, isSame ? "healthy" : "may be another disk", "quorum status" + MONITOR);
+        await().untilAsserted(() ->
+                expect(isSame ? 0 : 2, isSame ? "healthy" : "may be another disk", "quorum status" + MONITOR));
         assertArrayEquals(other, read("other"));
         assertArrayEquals(isSame ? read("x") : data, read("source"));
     }
@@ -404,7 +415,7 @@ class QuorumCommandsTest {
                         QuorumTree.child(expand("quorum:2/3:@a:@b:@c")).with("node-name", "q"));
         String name = "quorum:2/3:nbd+unix:///disk?socket=@nbd:@b:@c";
 
-        expect(0, name, "quorum replace" + MONITOR + " @a nbd+unix:///disk?socket=@nbd");
+        expect(0, name, "quorum replace --json" + MONITOR + " @a nbd+unix:///disk?socket=@nbd");
         expect(
                 0,
                 "",
@@ -446,7 +457,7 @@ class QuorumCommandsTest {
         expect(0, "All children agree", "quorum verify " + NAME);
         corrupt("a", 1);
 
-        expect(2, "@a: 512 bytes of this quorum child differ", "quorum verify " + NAME);
+        expect(2, "512 bytes of this quorum child differ", "quorum verify " + NAME);
         expect(2, "written at a crash", "img check -f raw " + NAME);
         expect(0, "All children agree", "quorum verify --repair " + NAME);
         assertArrayEquals(data, read("a"));
@@ -454,7 +465,7 @@ class QuorumCommandsTest {
 
     @Slow
     @Test
-    void the_former_name_is_rejected_if_an_export_was_the_last_child_to_be_replaced() throws Exception {
+    void another_host_rejects_the_former_name_if_an_export_was_the_last_child_to_be_replaced() throws Exception {
         Files.delete(directory.resolve("c.quorum"));
         Daemon _ = export("c");
         String export = "nbd+unix:///disk?socket=@nbd";
@@ -464,7 +475,9 @@ class QuorumCommandsTest {
         expect(0, "", "quorum replace quorum:2/3:@d:@b:%s @b @e".formatted(export));
         expect(0, "", "quorum replace quorum:2/3:@d:@e:%1$s %1$s @f".formatted(export));
 
-        expect(1, "name the current ones: [@d, @e, @f]", "io -f raw -c read\t0\t512 " + former);
+        expect(0, "quorum:2/3:@d:@e:@f", "quorum status --json " + former);
+        forgetServerState("@a", "@b", export);
+        expect(1, "@a has been replaced by @d", "io -f raw -c read\t0\t512 " + former);
         expect(0, "All children agree", "quorum verify --repair --prefer " + export + " " + former);
         expect(0, "healthy", "quorum status " + former);
     }
@@ -481,6 +494,7 @@ class QuorumCommandsTest {
 
         assertFalse(status.contains("old data"), status);
         Files.setLastModifiedTime(directory.resolve("x"), FileTime.fromMillis(0));
+        forgetServerState("@x", "@y");
         expect(0, "may serve old data", "io -f raw -c flush" + name);
     }
 
@@ -492,6 +506,7 @@ class QuorumCommandsTest {
         for (String missing : List.of("x", "y")) {
             Path away = Files.move(directory.resolve(missing), directory.resolve("away"));
             Path state = Files.move(directory.resolve(missing + ".quorum"), directory.resolve("away.quorum"));
+            forgetServerState("@x", "@y");
             expect(2, "may show old data", "quorum status" + name);
             expect(0, "", "io -f raw -c write\t-P\t%d\t0\t4k%s".formatted((int) missing.charAt(0), name));
             Files.move(away, directory.resolve(missing));
@@ -522,6 +537,11 @@ class QuorumCommandsTest {
         } finally {
             hung.open();
         }
+    }
+
+    /// Makes the next start one on another host.
+    private void forgetServerState(String... children) throws IOException {
+        HostStates.usual().forget(Arrays.stream(children).map(this::expand).toList());
     }
 
     /// Returns the arguments that select the quorum, and starts its server if it is to be running.

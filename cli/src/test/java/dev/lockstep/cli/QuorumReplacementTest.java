@@ -2,9 +2,9 @@ package dev.lockstep.cli;
 
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
-import static org.junit.jupiter.api.Assertions.assertFalse;
 
 import dev.lockstep.block.Slow;
+import dev.lockstep.block.quorum.state.HostStates;
 import dev.lockstep.control.Daemon;
 import dev.lockstep.image.JsonOptions;
 import dev.lockstep.image.KeyValues;
@@ -141,6 +141,8 @@ class QuorumReplacementTest {
 
         Files.delete(directory.resolve("b"));
         run(replace + " @b @b");
+        // An outdated child would be filled without --force.
+        run("quorum verify --repair" + SECRET + quorum(child, "a", "b", "c"));
         commands.expect(1, "--force", replace + " @a @a");
         run(replace + " @a @a --force");
         run(replace + " @c @d");
@@ -150,6 +152,7 @@ class QuorumReplacementTest {
             assertEquals(layout, layout(file));
         }
         run("quorum verify" + SECRET + quorum(child, "a", "b", "d"));
+        commands.expect(0, "@d", "quorum verify" + SECRET + quorum(child, "a", "b", "c"));
     }
 
     @ParameterizedTest
@@ -277,8 +280,7 @@ class QuorumReplacementTest {
     }
 
     @Test
-    void a_size_that_only_one_child_records_is_reported_until_a_state_is_named() throws Exception {
-        String warning = "A start without that drive takes the other children's 3145728 bytes";
+    void the_server_records_the_size_if_no_child_does() throws Exception {
         // An export of memory has no state file.
         daemon.serve(KeyValues.parse(commands.expand("addr.type=unix,addr.path=@nbd")));
         for (String name : List.of("x", "y")) {
@@ -290,26 +292,20 @@ class QuorumReplacementTest {
         run("img create -f raw quorum:2/3:@a:@b:@c 1M");
         run(WRITE + "-f raw quorum:2/3:@a:@b:@c");
 
-        assertFalse(run("quorum replace quorum:2/3:@a:@b:@c @b " + x).contains(warning));
-        commands.expect(0, warning, "quorum replace quorum:2/3:@a:" + x + ":@c @c " + y);
-        String children = ":@a:" + x + ":" + y;
-        commands.expect(0, warning, WRITE + "-f raw quorum:2/3" + children);
-        assertFalse(run(WRITE + "-f raw quorum:2/3,state=@state" + children).contains(warning));
-        assertEquals(SIZE, Files.size(directory.resolve("a")));
+        run("quorum replace quorum:2/3:@a:@b:@c @b " + x);
+        run("quorum replace quorum:2/3:@a:@b:@c @c " + y);
+        Files.delete(directory.resolve("a"));
+        Files.delete(directory.resolve("a.quorum"));
+
+        commands.expect(0, "(1048576 bytes)", "img info -f raw quorum:2/3:@a:" + x + ":" + y);
     }
 
     @Test
-    void the_printed_name_has_the_size_if_nothing_else_records_it() throws Exception {
+    void a_quorum_without_a_state_must_be_started_with_the_new_child() {
         String name = "quorum:1/2,state=off:@a:@b";
         run("img create -f raw " + name + " 1M");
-        run(WRITE + "-f raw " + name);
-        export("3M");
 
-        String printed = run("quorum replace " + name + " @b nbd+unix:///n3M?socket=@nbd");
-
-        run(READ
-                + printed.substring(printed.indexOf("json:"), printed.lastIndexOf('}') + 1)
-                        .replace(" ", ""));
+        commands.expect(0, "name @d in its start command", "quorum replace " + name + " @b @d");
     }
 
     private void export(String... sizes) throws Exception {
@@ -340,13 +336,19 @@ class QuorumReplacementTest {
         run("img check -f qcow2 " + name + "@d");
     }
 
-    /// Returns the contents that a crash of the server would leave in those of some files that exist.
+    /// Returns the contents that a crash of the server would leave in those of some files that exist. State files
+    /// include the server's own.
     private Map<Path, byte[]> filesWhileServed(String quorum, String... names) throws Exception {
         daemon.execute("blockdev-add", QuorumTree.child(commands.expand(quorum)).with("node-name", "q"));
         Map<Path, byte[]> contents = new HashMap<>();
         for (Path file :
                 Stream.of(names).map(directory::resolve).filter(Files::exists).toList()) {
             contents.put(file, Files.readAllBytes(file));
+        }
+        if (names[0].endsWith(".quorum")) {
+            for (Path file : HostStates.usual().find(List.of(commands.expand("@a")))) {
+                contents.put(file, Files.readAllBytes(file));
+            }
         }
         execute("blockdev-del", "node-name=q");
         return contents;

@@ -150,7 +150,7 @@ class QuorumSafetyTest {
             for (String file : List.of("small/a", "small/b", "c", "source")) {
                 assertArrayEquals(data, read(file));
             }
-            expect(0, "State files: 3", "quorum status " + name);
+            expect(0, "State files: 4", "quorum status " + name);
 
             // This needs the space of the old children.
             expect(0, "", "img create --force -o preallocation=full %s 3M".formatted(name));

@@ -14,6 +14,7 @@ import dev.lockstep.block.format.DiskFormat.Files.Writing;
 import dev.lockstep.block.format.FreshFile;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.open.BlankCheck;
+import dev.lockstep.block.open.ChildPlace;
 import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Option;
@@ -114,6 +115,7 @@ public record NewFile(String name, Options tree, Inherited inherited, BlankCheck
             Path path = path();
             if (path != null && Files.notExists(path)) {
                 LocalSite.of(path).deleteState();
+                new ChildPlace(path.toString(), true).forgetServerState();
             }
         };
     }
@@ -192,6 +194,7 @@ public record NewFile(String name, Options tree, Inherited inherited, BlankCheck
             bitmaps.remove(old.name());
         }
         OriginRecord.forget(opened.image().filename());
+        ChildPlace.of(opened.graph(), opened.image()).forgetServerState();
     }
 
     private void requireReplaceable(NeededFiles needed) throws IOException {

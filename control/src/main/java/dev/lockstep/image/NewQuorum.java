@@ -9,6 +9,7 @@ import dev.lockstep.block.format.FreshFile;
 import dev.lockstep.block.graph.ExportIdentity;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.open.BlankCheck;
+import dev.lockstep.block.open.ChildPlace;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.OptionReader;
@@ -114,13 +115,18 @@ record NewQuorum(QuorumTree quorum, Inherited inherited, BlankCheck check) {
         for (NewFile child : children) {
             requireSupportedSize(child, Math.max(bytes, neededBytes));
         }
-        List<LocalSite> local = localSites(children);
+        List<ChildPlace> places =
+                images.stream().map(it -> ChildPlace.of(it.graph(), it.image())).toList();
+        List<LocalSite> local = localSites(places);
         for (LocalSite site : local) {
             site.requireDeletable();
         }
         // A server refuses while another quorum uses the state.
         for (ImageSite site : Stream.concat(remoteSites(images), local.stream()).toList()) {
             site.deleteState();
+        }
+        for (ChildPlace place : places) {
+            place.forgetServerState();
         }
         for (Gate child : open) {
             if (fixed.contains(child)) {
@@ -174,7 +180,7 @@ record NewQuorum(QuorumTree quorum, Inherited inherited, BlankCheck check) {
                 .flatMap(it -> Stream.ofNullable(it.site()));
     }
 
-    private List<LocalSite> localSites(List<NewFile> children) throws IOException {
+    private List<LocalSite> localSites(List<ChildPlace> children) throws IOException {
         List<LocalSite> files = new ArrayList<>();
         if (quorum.options().find("state") instanceof Option.Text(String state) && !state.matches("on|off")) {
             if (!Files.isDirectory(Path.of(state).toAbsolutePath().resolveSibling("."))) {
@@ -182,8 +188,8 @@ record NewQuorum(QuorumTree quorum, Inherited inherited, BlankCheck check) {
             }
             files.add(LocalSite.named(Path.of(state), Path.of(state)));
         }
-        for (NewFile child : children) {
-            Path image = child.path();
+        for (ChildPlace child : children) {
+            Path image = child.file();
             if (image != null) {
                 files.add(LocalSite.of(image));
             }

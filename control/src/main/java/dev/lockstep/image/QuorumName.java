@@ -48,18 +48,12 @@ public final class QuorumName {
                                     + "with TOTAL images")
                             .formatted(text));
         }
-        String threshold = votes.substring(0, votes.indexOf('/'));
         Options quorum = Options.EMPTY
                 .with("driver", "quorum")
-                .with("vote-threshold", threshold)
+                .with("vote-threshold", votes.substring(0, votes.indexOf('/')))
                 .with("children", new Option.Items(children));
         for (String setting : settings.subList(1, settings.size())) {
             quorum = withSetting(quorum, setting, text);
-        }
-        if (settings.contains("repair") && !canRepair(Integer.parseInt(threshold), children.size())) {
-            throw new IllegalArgumentException(("'%s' cannot repair: the threshold must be more than half of the images"
-                            + " and fewer than all, as in quorum:2/3,repair. Any threshold allows 'resync'")
-                    .formatted(text));
         }
         return quorum;
     }
@@ -70,7 +64,7 @@ public final class QuorumName {
         OptionReader reader = new OptionReader("the quorum", quorum.options());
         int threshold = (int) reader.number("vote-threshold", 1, QuorumDevice.CHILDREN_MAX, children.size());
         boolean repairs = reader.bool("rewrite-corrupted", false);
-        boolean fits = !reader.bool("blkverify", false) && (!repairs || canRepair(threshold, children.size()));
+        boolean fits = !reader.bool("blkverify", false);
         StringBuilder name = new StringBuilder(PREFIX + threshold + "/" + children.size() + (repairs ? ",repair" : ""));
         for (String key : KEYS) {
             Option value = quorum.options().find(key);
@@ -125,18 +119,14 @@ public final class QuorumName {
         }
     }
 
-    private static boolean canRepair(int threshold, int children) {
-        return threshold > children / 2 && threshold < children;
-    }
-
     private static Options withSetting(Options quorum, String setting, String text) {
         if (setting.equals("repair")) {
             return quorum.with("rewrite-corrupted", "on");
         }
         String[] pair = (setting.equals("resync") ? "resync=on" : setting).split("=", 2);
         if (pair.length < 2 || pair[1].isEmpty() || !KEYS.contains(pair[0]) || quorum.find(pair[0]) != null) {
-            throw new IllegalArgumentException(("'%s' has the invalid or repeated option '%s': write repair, resync,"
-                            + " read-pattern=fifo, state=PATH or io-timeout=SECONDS")
+            throw new IllegalArgumentException(("'%s' has the invalid or repeated option '%s': write"
+                            + " read-pattern=quorum, read-pattern=fifo, state=PATH, io-timeout=SECONDS or repair")
                     .formatted(text, setting));
         }
         return quorum.with(pair[0], pair[1]);

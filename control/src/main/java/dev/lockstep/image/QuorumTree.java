@@ -82,7 +82,7 @@ public record QuorumTree(Options options) {
     /// Removes the automatic repairs from all quorums of an image, so that reads do not change it.
     public static Options withoutRepairs(Options image) {
         Map<String, Option> values = new LinkedHashMap<>(
-                (is(image) ? image.without("rewrite-corrupted").without("resync") : image).values());
+                (is(image) ? image.with("rewrite-corrupted", "off").without("resync") : image).values());
         values.replaceAll((_, value) -> childWithoutRepairs(value));
         return new Options(values);
     }

@@ -11,6 +11,7 @@ import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.quorum.state.HostStates;
 import dev.lockstep.block.quorum.state.LocalSite;
 import dev.lockstep.block.quorum.state.StateCopy;
 import java.io.IOException;
@@ -80,7 +81,7 @@ class QuorumOfFormatsTest extends DaemonFixture {
     @CsvSource({"NONE,qcow2,60", "EXPORT,qcow2,60", "BOTH,qcow2,60", "NONE,qcow2,0", "NONE,vhdx,60"})
     void another_image_under_the_name_of_an_export_is_not_written(Named named, String format, int delay)
             throws Exception {
-        open(named, format, delay, true);
+        open(named, format, delay);
         createImage("other", format, 9);
         byte[] other = Files.readAllBytes(image("other"));
         write(0, 1);
@@ -101,9 +102,9 @@ class QuorumOfFormatsTest extends DaemonFixture {
     }
 
     @ParameterizedTest
-    @CsvSource({"NONE,60,true", "EXPORT,60,true", "BOTH,60,true", "NONE,0,true", "BOTH,0,true", "NONE,60,false"})
-    void an_idle_child_returns_by_itself(Named named, int delay, boolean resyncs) throws Exception {
-        open(named, "qcow2", delay, resyncs);
+    @CsvSource({"NONE,60", "EXPORT,60", "BOTH,60", "NONE,0", "BOTH,0"})
+    void an_idle_child_returns_by_itself(Named named, int delay) throws Exception {
+        open(named, "qcow2", delay);
         // The format answers a read of the first sector from its tables.
         write(1, 1);
         disk.flush();
@@ -120,7 +121,7 @@ class QuorumOfFormatsTest extends DaemonFixture {
     @ParameterizedTest
     @EnumSource
     void an_image_that_has_lost_its_unflushed_writes_receives_them_again(Named named) throws Exception {
-        open(named, "qcow2", 60, true);
+        open(named, "qcow2", 60);
         write(0, 1);
         disk.flush();
         byte[] flushed = Files.readAllBytes(image("c"));
@@ -138,7 +139,7 @@ class QuorumOfFormatsTest extends DaemonFixture {
     @ParameterizedTest
     @EnumSource(names = {"NONE", "BOTH"})
     void an_image_that_was_rolled_back_with_its_state_is_filled(Named named) throws Exception {
-        open(named, "qcow2", 60, true);
+        open(named, "qcow2", 60);
         byte[] snapshot = Files.readAllBytes(image("c"));
         byte[] state = Files.readAllBytes(image("c.quorum"));
         write(0, 1);
@@ -165,7 +166,7 @@ class QuorumOfFormatsTest extends DaemonFixture {
 
     @Test
     void a_node_that_has_left_the_quorum_reconnects_again() throws Exception {
-        open(Named.BOTH, "qcow2", 60, true);
+        open(Named.BOTH, "qcow2", 60);
         daemon.graph().disconnect(disk);
         run("blockdev-del", "{'node-name': 'q'}");
 
@@ -180,7 +181,7 @@ class QuorumOfFormatsTest extends DaemonFixture {
     @ParameterizedTest
     @ValueSource(strings = {"copy-on-read", "compress", "preallocate"})
     void a_node_with_a_filter_above_its_format_returns(String filter) throws Exception {
-        open(Named.BOTH, "qcow2", 60, true);
+        open(Named.BOTH, "qcow2", 60);
         daemon.graph().disconnect(disk);
         run("blockdev-del", "{'node-name': 'q'}");
         add("filter", filter, "'file': 'c'");
@@ -194,7 +195,7 @@ class QuorumOfFormatsTest extends DaemonFixture {
 
     @Test
     void a_write_that_needs_the_child_waits_for_its_export() throws Exception {
-        open(Named.NONE, "qcow2", 60, "'vote-threshold': 3, 'resync': true");
+        open(Named.NONE, "qcow2", 60, "'vote-threshold': 3");
         write(0, 1);
         disk.flush();
 
@@ -206,7 +207,7 @@ class QuorumOfFormatsTest extends DaemonFixture {
 
     @Test
     void an_unflushed_write_survives_a_restart_of_all_exports() throws Exception {
-        open(Named.NONE, "qcow2", 60, true);
+        open(Named.NONE, "qcow2", 60);
         write(0, 1);
 
         writeDuringRestart(1, 2, "a", "b", "c");
@@ -220,8 +221,8 @@ class QuorumOfFormatsTest extends DaemonFixture {
 
     @ParameterizedTest
     @ValueSource(booleans = {false, true})
-    void a_rolling_restart_needs_no_resync(boolean isIdle) throws Exception {
-        open(Named.NONE, "qcow2", 60, false);
+    void a_rolling_restart_loses_no_write(boolean isIdle) throws Exception {
+        open(Named.NONE, "qcow2", 60);
         write(0, 3);
         disk.flush();
         for (int index = 1; index <= 2; index++) {
@@ -277,10 +278,9 @@ class QuorumOfFormatsTest extends DaemonFixture {
         }
     }
 
-    @ParameterizedTest
-    @ValueSource(booleans = {false, true})
-    void an_image_that_was_copied_with_its_state_is_reopened(boolean resyncs) throws Exception {
-        open(Named.NONE, "qcow2", 60, resyncs);
+    @Test
+    void an_image_that_was_copied_with_its_state_is_reopened() throws Exception {
+        open(Named.NONE, "qcow2", 60);
         write(0, 1);
         disk.flush();
 
@@ -308,7 +308,7 @@ class QuorumOfFormatsTest extends DaemonFixture {
     @ValueSource(booleans = {false, true})
     void a_blank_export_without_an_identity_is_not_written_through_cached_tables(boolean hasHeader) throws Exception {
         hidesIdentity = true;
-        open(Named.NONE, "qcow2", 60, "'vote-threshold': 2, 'resync': true, 'state': '@state'");
+        open(Named.NONE, "qcow2", 60, "'vote-threshold': 2, 'state': '@state'");
         byte[] blank = hasHeader ? Files.readAllBytes(image("c")) : new byte[(int) Files.size(image("c"))];
         if (hasHeader) {
             write(0, 1);
@@ -333,7 +333,7 @@ class QuorumOfFormatsTest extends DaemonFixture {
 
     @Test
     void an_image_that_another_server_has_taken_over_is_not_written() throws Exception {
-        open(Named.BOTH, "qcow2", 60, true);
+        open(Named.BOTH, "qcow2", 60);
         write(0, 1);
         disk.flush();
         Abortable client =
@@ -395,7 +395,7 @@ class QuorumOfFormatsTest extends DaemonFixture {
     }
 
     private void open(Obstacle obstacle) throws Exception {
-        open(Named.BOTH, "qcow2", 60, true);
+        open(Named.BOTH, "qcow2", 60);
         if (obstacle == Obstacle.USER) {
             run("block-export-add", "{'type': 'nbd', 'id': 'user', 'node-name': 'c'}");
             return;
@@ -411,13 +411,15 @@ class QuorumOfFormatsTest extends DaemonFixture {
         // Without the states, the first admission differs from the one after a reconnect.
         for (String name : List.of("a", "b", "c")) {
             Files.delete(image(name + ".quorum"));
+            String export = "nbd+unix:///%s?socket=%s".formatted(name, image("nbd.sock"));
+            HostStates.usual().forget(List.of(export));
         }
-        add("q", "quorum", "'vote-threshold': 2, 'resync': true, 'children': ['a', 'b', 'top']");
+        add("q", "quorum", "'vote-threshold': 2, 'children': ['a', 'b', 'top']");
         disk = daemon.graph().connect(requireNonNull(daemon.graph().node("q")), false);
     }
 
-    private void open(Named named, String format, int delay, boolean resyncs) throws Exception {
-        open(named, format, delay, "'vote-threshold': 2, 'resync': " + resyncs);
+    private void open(Named named, String format, int delay) throws Exception {
+        open(named, format, delay, "'vote-threshold': 2");
     }
 
     private void open(Named named, String format, int delay, String options) throws Exception {

@@ -43,12 +43,18 @@ class QuorumNameTest {
         assertEquals(parsed, QuorumName.parse(QuorumName.format(new QuorumTree(parsed))));
     }
 
+    @ParameterizedTest
+    @ValueSource(strings = {"quorum:1/2,repair:a:b", "quorum:2/2,repair:a:b", "quorum:2/2,read-pattern=quorum:a:b"})
+    void the_options_suit_any_threshold(String name) throws IOException {
+        assertEquals(name, QuorumName.format(new QuorumTree(QuorumName.parse(name))));
+    }
+
     @Test
     void options_that_the_short_name_cannot_express_are_formatted_as_json() throws IOException {
         Options parsed = QuorumName.parse("quorum:1/1:a");
         for (Options quorum : List.of(
                 parsed.with("state", "a:b"),
-                parsed.with("rewrite-corrupted", "on"),
+                parsed.with("blkverify", "on"),
                 parsed.with("children", new Option.Items(List.of(QuorumTree.child("./a:b")))))) {
             assertEquals(quorum, ImageText.parse(QuorumName.format(new QuorumTree(quorum))));
         }

@@ -61,8 +61,12 @@ public final class GlusterOpener {
         boolean readOnly = options.common().readOnly();
         GlusterFile.Mode mode =
                 new GlusterFile.Mode(readOnly, options.bool("create", false), cache.direct(), unshared && !readOnly);
-        return () -> LibraryDevice.open(
-                () -> GlusterFile.open(place.text(), volume, place.path(), mode), readOnly, cache == CacheMode.UNSAFE);
+        return Opener.Opening.at(
+                place.text(),
+                () -> LibraryDevice.open(
+                        () -> GlusterFile.open(place.text(), volume, place.path(), mode),
+                        readOnly,
+                        cache == CacheMode.UNSAFE));
     }
 
     private static List<Server> servers(NodeOptions options) throws BlockException {

@@ -8,6 +8,7 @@ import dev.lockstep.block.graph.Permissions;
 import dev.lockstep.block.open.ImpliedEdge.Role;
 import dev.lockstep.block.open.Inherited.DetectZeroes;
 import java.util.ArrayList;
+import java.util.Collections;
 import java.util.List;
 
 /// The options of one node, from which its driver reads values and requests children.
@@ -17,7 +18,7 @@ public final class NodeOptions extends OptionReader {
     private final Registry.Reading reading;
     private final List<Edge> edges = new ArrayList<>();
     private final List<ImpliedEdge> implied = new ArrayList<>();
-    private final List<QuorumEdge> copies = new ArrayList<>();
+    private List<QuorumEdge> copies = List.of();
 
     /// The options that every driver has.
     ///
@@ -173,17 +174,20 @@ public final class NodeOptions extends OptionReader {
         List<Option> items = items(key, "devices");
         Inherited inherited = common.inheritable().forChild().withReadOnly(common.readOnly() && !repairs);
         var access = new Access(inherited.readOnly(), repairs ? Sharing.NOBODY : Sharing.USERS_ALONE);
-        var parent = new QuorumEdge.Parent(
-                access, inherited, reading.drivers(), common.nodeName(), items.size() > 1, isCompared);
+        QuorumParent.Reader reader = (child, role) -> target(child, role, inherited);
+        var parent = new QuorumParent(
+                access, inherited, reading.drivers(), reader, common.nodeName(), items.size() > 1, isCompared);
+        copies = parent.edges;
         for (Option one : items) {
             String role = key + "." + copies.size();
-            copies.add(new QuorumEdge(parent, role, () -> target(one, role, inherited)));
+            copies.add(new QuorumEdge(parent, role, () -> reader.read(one, role)));
         }
         return copies();
     }
 
+    /// Returns a view, which also shows the children that the quorum takes from its state while it is opened.
     List<QuorumEdge> copies() {
-        return List.copyOf(copies);
+        return Collections.unmodifiableList(copies);
     }
 
     /// Returns the children that the driver has requested.

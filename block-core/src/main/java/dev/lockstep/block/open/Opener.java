@@ -24,5 +24,20 @@ public interface Opener {
         default String address() {
             return "";
         }
+
+        /// Returns an opening with an [#address], which must equal the description of its device.
+        static Opening at(String address, Opening opening) {
+            return new Opening() {
+                @Override
+                public BlockDevice open() throws BlockException {
+                    return opening.open();
+                }
+
+                @Override
+                public String address() {
+                    return address;
+                }
+            };
+        }
     }
 }

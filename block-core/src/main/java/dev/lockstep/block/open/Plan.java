@@ -17,7 +17,7 @@ sealed interface Plan {
     /// @param name its node name, or empty for a generated one
     /// @param edges the children in its options
     /// @param implied the children that its image may name
-    /// @param copies the children that the device opens itself
+    /// @param copies the children that the device opens itself; it may add some meanwhile
     /// @param opening opens the device once the edges are connected
     record Known(
             Options options,

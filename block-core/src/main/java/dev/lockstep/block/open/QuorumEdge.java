@@ -3,7 +3,6 @@ package dev.lockstep.block.open;
 import dev.lockstep.block.AbandonableCalls;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
-import dev.lockstep.block.Urls;
 import dev.lockstep.block.file.FileVersion;
 import dev.lockstep.block.file.ImageFiles;
 import dev.lockstep.block.file.TruncationGuard;
@@ -14,6 +13,7 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.graph.StalledEdges;
+import dev.lockstep.block.quorum.ChildStatus;
 import dev.lockstep.block.quorum.QuorumDevice;
 import dev.lockstep.block.quorum.vote.ChildIo;
 import dev.lockstep.block.quorum.vote.ChildSource;
@@ -31,7 +31,6 @@ import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.stream.IntStream;
-import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// The edge from a quorum to one child. The quorum itself opens it, so that it can start without the child, and
@@ -55,46 +54,18 @@ public final class QuorumEdge implements ChildSource {
         void reopen(Node node, @Nullable BlockException failure) throws BlockException;
     }
 
-    /// What the edges of one quorum share.
-    static final class Parent {
-        private final Access access;
-        private final Inherited inherited;
-        private final Set<String> drivers;
-        private final String user;
-        private final boolean isRedundant;
-        private final boolean isCompared;
-        private volatile @Nullable Graph graph;
-        private volatile @Nullable Node node;
-        private volatile Reopener reopener = (_, _) -> {};
-
-        /// @param isCompared whether reads vote
-        Parent(
-                Access access,
-                Inherited inherited,
-                Set<String> drivers,
-                String name,
-                boolean isRedundant,
-                boolean isCompared) {
-            this.access = access;
-            this.inherited = inherited;
-            this.drivers = drivers;
-            this.isRedundant = isRedundant;
-            this.isCompared = isCompared;
-            user = name.isEmpty() ? "a new quorum node" : "node '%s'".formatted(name);
-        }
-    }
-
-    /// A file name or a URI.
-    private record Place(String name, boolean isLocal) {}
-
-    private final Parent parent;
+    private final QuorumParent parent;
     private final Description description;
     private final Edge.Target target;
     private final AtomicReference<@Nullable Gate> edge = new AtomicReference<>();
     private final AtomicReference<Runnable> guardRelease = new AtomicReference<>(() -> {});
     private final AtomicReference<@Nullable Abortable> pinned = new AtomicReference<>();
     private volatile String role;
-    private volatile Place lastPlace;
+    private volatile ChildPlace lastPlace;
+
+    /// Null until it is first needed.
+    private volatile @Nullable String definition;
+
     private volatile Map<Node, Options> opened = Map.of();
     private final AtomicBoolean isOpened = new AtomicBoolean();
     private volatile boolean isClosed;
@@ -102,17 +73,17 @@ public final class QuorumEdge implements ChildSource {
     /// Keeps an open that ends after [#close] from taking the role, which a successor may have by then.
     private final ReentrantLock adoption = new ReentrantLock();
 
-    QuorumEdge(Parent parent, String role, Description description) throws BlockException {
+    QuorumEdge(QuorumParent parent, String role, Description description) throws BlockException {
         this.parent = parent;
         this.role = role;
         this.description = description;
         target = description.read();
-        lastPlace = placeOf(target, role);
+        lastPlace = ChildPlace.of(null, target);
     }
 
     /// Returns the edge to a new child of a quorum.
     public static QuorumEdge beside(Graph graph, Node quorum, Registry registry, Options child) throws BlockException {
-        Parent parent = parentOf(graph, quorum);
+        QuorumParent parent = parentOf(graph, quorum);
         return new QuorumEdge(
                 parent, freeRole(quorum), () -> new Edge.Described(registry.plan(child, parent.inherited)));
     }
@@ -138,14 +109,29 @@ public final class QuorumEdge implements ChildSource {
                 .toList();
     }
 
-    private static Parent parentOf(Graph graph, Node quorum) {
-        Parent parent = of((QuorumDevice) quorum.bare()).stream()
+    /// Returns the role of the new child of a replacement in progress, or an empty string. The options that open the
+    /// quorum must not list that child, which would make it a member.
+    public static String pendingRole(QuorumDevice quorum) {
+        List<String> pending = quorum.status().stream()
+                .filter(it -> it.replaces() != null)
+                .map(ChildStatus::name)
+                .toList();
+        return of(quorum).stream()
+                .filter(it -> pending.contains(it.name()))
+                .map(QuorumEdge::role)
+                .findFirst()
+                .orElse("");
+    }
+
+    private static QuorumParent parentOf(Graph graph, Node quorum) {
+        QuorumParent parent = of((QuorumDevice) quorum.bare()).stream()
                 .map(it -> it.parent)
                 .findFirst()
-                .orElse(new Parent(
+                .orElse(new QuorumParent(
                         new Access(false, Access.Sharing.USERS_ALONE),
                         Inherited.NOTHING,
                         Set.of(),
+                        (_, role) -> new Edge.Named(role),
                         quorum.name(),
                         false,
                         false));
@@ -186,6 +172,7 @@ public final class QuorumEdge implements ChildSource {
     /// missing.
     void attach(Graph graph) throws BlockException {
         parent.graph = graph;
+        lastPlace = ChildPlace.of(graph, target);
         if (target instanceof Edge.Named(String name)) {
             edge.set(graph.connect(Opened.named(graph, name), parent.user, role, parent.access));
         }
@@ -212,32 +199,69 @@ public final class QuorumEdge implements ChildSource {
 
     @Override
     public String name() {
-        return Urls.redact(place().name);
+        String name = place().name();
+        return name.isEmpty() ? role : name;
     }
 
     @Override
     public @Nullable Path file() {
-        Place place = place();
-        return place.isLocal && !place.name.startsWith("/dev/fdset/") ? Path.of(place.name) : null;
+        return place().file();
     }
 
     /// A job may have put another node behind the edge.
-    private Place place() {
-        Node node = storage(node());
+    private ChildPlace place() {
+        Node node = node();
         if (node != null) {
-            lastPlace = new Place(
-                    node.filename().isEmpty() ? node.device().description() : node.filename(),
-                    LOCAL_DRIVERS.contains(node.driver()));
+            lastPlace = ChildPlace.of(graph(), node);
         }
         return lastPlace;
     }
 
-    /// Returns the node below all formats and filters.
     private @Nullable Node storage(@Nullable Node node) {
-        Gate below = node == null
-                ? null
-                : node.children().getOrDefault("file", node.children().get("image"));
-        return below == null ? node : storage(graph().target(below));
+        return node == null ? null : ChildPlace.storage(graph(), node);
+    }
+
+    /// It is empty for a node of another owner, and after a job has put another node behind the edge.
+    @Override
+    public String definition() {
+        boolean isAsDescribed = hasLastingName() && ChildPlace.of(null, target).equals(place());
+        if (!isAsDescribed || !(target instanceof Edge.Described(Plan plan))) {
+            return "";
+        }
+        String text = definition;
+        if (text == null) {
+            // An inherited cache mode is that of one start command.
+            Options child = parent.inherited.direct() ? plan.options().without("cache") : plan.options();
+            text = ChildDefinition.format(Voter.placeOf(this), child);
+            definition = text;
+        }
+        return text;
+    }
+
+    /// Releases a node that is given by name, which stays open for its owner.
+    @Override
+    public ChildSource redefine(String stored) throws BlockException {
+        boolean _ = close();
+        return define(role, stored);
+    }
+
+    @Override
+    public ChildSource sibling(String stored) throws BlockException {
+        return define("children." + parent.edges.size(), stored);
+    }
+
+    private QuorumEdge define(String newRole, String stored) throws BlockException {
+        ChildDefinition child = ChildDefinition.parse(stored);
+        QuorumEdge made = new QuorumEdge(parent, newRole, () -> {
+            try {
+                return parent.reader.read(child.options(), newRole);
+            } catch (BlockException e) {
+                return new Edge.Described(child.failingPlan(e));
+            }
+        });
+        made.definition = stored;
+        parent.edges.add(made);
+        return made;
     }
 
     @Override
@@ -248,7 +272,7 @@ public final class QuorumEdge implements ChildSource {
 
     @Override
     public boolean hasLastingName() {
-        return file() != null || name().matches("(?i)(nbds?|gluster|rbd)[:+].*");
+        return place().isLasting();
     }
 
     @Override
@@ -300,28 +324,6 @@ public final class QuorumEdge implements ChildSource {
         }
     }
 
-    private static Place placeOf(Edge.Target target, String role) {
-        return target instanceof Edge.Described(Plan plan) ? placeOf(plan, role) : new Place(role, false);
-    }
-
-    private static Place placeOf(Plan plan, String role) {
-        return switch (plan) {
-            case Plan.OrReadOnly either -> placeOf(either.writable(), role);
-            case Plan.Guessed guessed -> placeOf(guessed.file().target(), role);
-            case Plan.Known known ->
-                known.edges().stream()
-                        .filter(Edge::isPrimary)
-                        .findFirst()
-                        .map(it -> placeOf(it.target(), role))
-                        .orElseGet(() -> new Place(
-                                Stream.of(known.filename(), known.opening().address())
-                                        .filter(it -> !it.isEmpty())
-                                        .findFirst()
-                                        .orElse(role),
-                                LOCAL_DRIVERS.contains(known.driver())));
-        };
-    }
-
     @Override
     public OpenChild open() throws BlockException {
         Node present = node();
@@ -353,7 +355,7 @@ public final class QuorumEdge implements ChildSource {
 
     /// A passed socket or a disk in memory cannot be opened twice.
     private boolean hasAddress() {
-        return !placeOf(target, "").name.isEmpty();
+        return !ChildPlace.of(null, target).name().isEmpty();
     }
 
     private boolean isReopenable(Node present) {
@@ -415,7 +417,7 @@ public final class QuorumEdge implements ChildSource {
     }
 
     private boolean disconnect() throws BlockException {
-        Place _ = place();
+        ChildPlace _ = place();
         Node node = node();
         Gate gate = edge.getAndSet(null);
         Node quorum = parent.node;

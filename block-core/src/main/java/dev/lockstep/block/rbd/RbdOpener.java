@@ -89,8 +89,12 @@ public record RbdOpener(Secrets secrets) implements Opener {
                 && (encryption.format() == Encryption.Format.LUKS_ANY || encryption.parent() != null)) {
             throw options.invalid("a new image needs 'encrypt.format' luks or luks2, and has no 'encrypt.parent'");
         }
-        return () -> LibraryDevice.open(
-                () -> RbdImage.open(place, encryption, readOnly, create, unshared && !readOnly), readOnly, isUnsafe);
+        return Opening.at(
+                place.text(),
+                () -> LibraryDevice.open(
+                        () -> RbdImage.open(place, encryption, readOnly, create, unshared && !readOnly),
+                        readOnly,
+                        isUnsafe));
     }
 
     private static String textOrNone(NodeOptions options, String key) throws BlockException {

@@ -25,8 +25,9 @@ import tools.jackson.databind.node.ObjectNode;
             "",
             "A quorum serves several copies of a disk, its children, as one. Every command that opens an image accepts"
                     + " the name quorum:THRESHOLD/TOTAL[,OPTION...]:CHILD:..., where a child is a file, a block device"
-                    + " or an NBD URI. The options are repair, resync, read-pattern=fifo, state=PATH and"
-                    + " io-timeout=SECONDS.",
+                    + " or an NBD URI. The quorum resynchronises a child that returns, and repairs data that fails its"
+                    + " checksum. The options are read-pattern=quorum or fifo, state=PATH, io-timeout=SECONDS, and"
+                    + " repair, which also overwrites outvoted data that has no checksum.",
             "",
             "The commands below take the monitor of a running server, or the name of a quorum that is not in use."
         },
@@ -35,7 +36,7 @@ import tools.jackson.databind.node.ObjectNode;
             "",
             "Examples:",
             "  lockstep img create -f raw quorum:2/3:a.raw:b.raw:c.raw 20G",
-            "  lockstep nbd -f raw -t -e 0 --monitor unix:qmp.sock quorum:2/3,repair:a.raw:b.raw:c.raw",
+            "  lockstep nbd -f raw -t -e 0 --monitor unix:qmp.sock quorum:2/3:a.raw:b.raw:c.raw",
             "  lockstep quorum status --monitor unix:qmp.sock",
             "  lockstep quorum replace --monitor unix:qmp.sock b.raw d.raw"
         })
@@ -137,8 +138,11 @@ public final class QuorumCommand extends CommandGroup {
             description = {
                 "Copy the disk to a new child, and then remove an old one.",
                 "",
-                "Clients continue meanwhile. Ctrl-C cancels the copy and keeps the old child. At the end the command"
-                        + " prints the name with which to start the quorum from then on."
+                "Clients continue meanwhile. Ctrl-C cancels the copy and keeps the old child. The quorum's state records"
+                        + " NEW, so the start command need not change on this host.",
+                "",
+                "If the server stops during the copy, it continues at its next start. Repeat the command to wait for"
+                        + " that. If NEW has failed meanwhile, name another one."
             },
             footer = {
                 "",
@@ -177,15 +181,21 @@ public final class QuorumCommand extends CommandGroup {
                         .put("child", child)
                         .put("target", next.equals(old) ? child : session.path(next))
                         .put("force", force);
+                boolean wasReplaced = !session.hasChild(child);
                 JsonNode quorum = session.runJob("quorum-replace", request, !arguments.isJson());
-                if (!arguments.isJson() && !isHealthy(quorum)) {
+                if (arguments.isJson()) {
+                    System.out.println(Json.text(quorum));
+                    return 0;
+                } else if (!isHealthy(quorum)) {
                     System.out.println(QuorumText.status(quorum));
                 }
                 System.out.println(
-                        arguments.isJson()
-                                ? Json.text(quorum)
-                                : "Replaced %s with %s. From now on, start the quorum as:%n  %s"
-                                        .formatted(old, next, QuorumText.name(quorum)));
+                        wasReplaced
+                                ? "%s has already been replaced with %s.".formatted(old, next)
+                                : "Replaced %s with %s.".formatted(old, next));
+                if (quorum.path("state-files").isEmpty() && !next.equals(old)) {
+                    System.out.printf("The quorum has no state file, so name %s in its start command.%n", next);
+                }
                 return 0;
             }
         }

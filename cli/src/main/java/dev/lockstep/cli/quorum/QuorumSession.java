@@ -10,6 +10,7 @@ import dev.lockstep.cli.common.MonitorClientOptions;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.control.Daemon;
 import dev.lockstep.image.KeyValues;
+import dev.lockstep.image.QuorumName;
 import dev.lockstep.image.QuorumTree;
 import dev.lockstep.metrics.Queries;
 import dev.lockstep.qmp.Json;
@@ -110,6 +111,13 @@ record QuorumSession(
         return path(given);
     }
 
+    /// Returns whether the quorum has a child with a result of [#child].
+    boolean hasChild(String name) throws IOException, InterruptedException {
+        return quorum().path("children")
+                .valueStream()
+                .anyMatch(it -> QuorumName.isSameChild(it.path("filename").asString(), name));
+    }
+
     /// Returns a file name that is independent of the server's working directory.
     String path(String name) {
         return isLocal || ImageName.hasProtocol(name)
@@ -127,7 +135,10 @@ record QuorumSession(
         try (CopyProgress bar = CopyProgress.start(showsProgress ? CopyProgress.BAR : null, percent::get, 100)) {
             JsonNode job = awaitAndDismiss(id, percent);
             if (job.has("error")) {
-                throw new IOException(job.path("error").asString());
+                String error = job.path("error").asString();
+                boolean mayContinue = command.equals("quorum-replace") && error.equals("Operation canceled");
+                throw new IOException(
+                        mayContinue ? error + ". If the server has stopped, its next start continues the copy" : error);
             }
             if (bar != null) {
                 bar.complete();

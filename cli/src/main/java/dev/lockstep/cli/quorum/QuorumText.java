@@ -1,6 +1,5 @@
 package dev.lockstep.cli.quorum;
 
-import dev.lockstep.block.text.ShellWords;
 import dev.lockstep.cli.common.AnswerTable;
 import dev.lockstep.qmp.Json;
 import java.util.ArrayList;
@@ -90,10 +89,5 @@ final class QuorumText {
         return quorum.path("children").valueStream().anyMatch(QuorumText::isReplica)
                 ? "The replica was not compared. The other children agree."
                 : "All children agree.";
-    }
-
-    /// Returns the quorum's name, quoted for a shell if necessary.
-    static String name(JsonNode quorum) {
-        return ShellWords.quoted(quorum.path("name").asString());
     }
 }

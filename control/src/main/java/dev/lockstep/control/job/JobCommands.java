@@ -73,6 +73,8 @@ public final class JobCommands implements LiveListener {
     /// The jobs that were completing when the daemon began to stop.
     private final Set<LiveJob> completing = ConcurrentHashMap.newKeySet();
 
+    private volatile boolean isStopping;
+
     /// Names a job.
     record Named(@Argument("The job.") String id) {}
 
@@ -283,6 +285,7 @@ public final class JobCommands implements LiveListener {
     /// Gives the jobs that are completing a time-out to end at full speed. Then cancels all jobs without waiting for
     /// them, so that guest requests that wait for a job's target continue.
     public void cancelAll() {
+        isStopping = true;
         List<LiveJob> awaited = jobs.stream()
                 .filter(job ->
                         job.isCompleting() && job.status().compareTo(Status.CONCLUDED) < 0 && !completing.contains(job))
@@ -297,6 +300,11 @@ public final class JobCommands implements LiveListener {
         });
         awaitAll(awaited);
         applyToAll(awaited, job -> job.cancel(true));
+    }
+
+    /// Whether jobs are cancelled because the daemon stops.
+    public boolean isStopping() {
+        return isStopping;
     }
 
     private static void applyToAll(List<LiveJob> jobs, JobVerb verb) {

@@ -306,7 +306,11 @@ public final class NodeNames {
                     node.bare() instanceof HttpDevice ? "url" : "filename", lasting ? absolute(node) : node.filename());
         }
         List<Option> copies = new ArrayList<>();
+        String pending = node.bare() instanceof QuorumDevice quorum ? QuorumEdge.pendingRole(quorum) : "";
         for (String role : node.children().keySet()) {
+            if (role.equals(pending)) {
+                continue;
+            }
             if (role.startsWith("children.")) {
                 Node copy = required(node, role);
                 // Without its replication node, the secondary's disk would become an ordinary child.
@@ -325,7 +329,9 @@ public final class NodeNames {
             }
             for (QuorumEdge edge : QuorumEdge.of(quorum)) {
                 Options missing = edge.options();
-                if (missing != null && !node.children().containsKey(edge.role())) {
+                if (missing != null
+                        && !node.children().containsKey(edge.role())
+                        && !edge.role().equals(pending)) {
                     copies.add(lasting ? withAbsolutePath(missing) : missing);
                 }
             }

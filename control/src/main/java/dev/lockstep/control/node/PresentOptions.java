@@ -47,6 +47,7 @@ record PresentOptions(Graph graph, Function<Node, Options> described, Set<Node> 
             QuorumEdge.of(quorum)
                     .forEach(edge -> all.put(edge.role(), Objects.requireNonNullElse(edge.options(), Options.EMPTY)));
             all.putAll(open);
+            all.remove(QuorumEdge.pendingRole(quorum));
             lists.put("children", all);
         }
         lists.forEach((name, children) -> present.put(name, new Option.Items(List.copyOf(children.values()))));

@@ -26,6 +26,7 @@ import java.io.IOException;
 import java.util.Comparator;
 import java.util.List;
 import java.util.stream.Stream;
+import org.slf4j.LoggerFactory;
 
 /// Replaces a child of a quorum, after it has checked that the new child may be overwritten.
 ///
@@ -41,14 +42,11 @@ record ChildReplacement(
         ChildStatus old,
         String target,
         boolean force) {
-    /// Runs the replacement. If it fails, a file that it has created is deleted.
+    /// Runs the replacement. A file that it has created is deleted if it fails, unless that remains a child.
     void run(Progress progress) throws IOException {
         NewFile.Undoing undoing = () -> {};
         try {
-            QuorumEdge edge = QuorumEdge.of(quorum).stream()
-                    .filter(it -> it.name().equals(old.name()))
-                    .findFirst()
-                    .orElseThrow(() -> new IOException("the old child has left the quorum"));
+            QuorumEdge edge = edgeOf(old);
             Options options =
                     new ChildOptions(graph, nodes).of(edge, ChildOptions.child(graph, node, edge.role()), target);
             if (isRaw(options) && options.find("size") != null) {
@@ -58,6 +56,7 @@ record ChildReplacement(
             boolean isSame = QuorumName.isSameChild(old.name(), name);
             NewFile file =
                     new NewFile(name, ChildOptions.withoutTuning(ChildOptions.storage(options)), Inherited.NOTHING);
+            abandonInterrupted(file);
             if ((!isSame && isChild(name)) || isOtherChildsExport(file, isSame)) {
                 throw new IOException("it is already a child of the quorum");
             }
@@ -68,13 +67,12 @@ record ChildReplacement(
                 }
             };
             Preparation preparation = check(ChildOptions.withoutTuning(options), file, isSame, progress);
-            if (needsExplicitSize(file, isSame)) {
-                options = Options.EMPTY
-                        .with("driver", "raw")
-                        .with("size", new Option.Whole(quorum.size()))
-                        .with("file", options);
+            QuorumEdge next = QuorumEdge.beside(graph, node, drivers, options);
+            quorum.replace(old.name(), next, preparation, progress);
+            if (next.definition().isEmpty()) {
+                LoggerFactory.getLogger(ChildReplacement.class)
+                        .warn("the quorum's state cannot store the options of {}. Name it in the start command", name);
             }
-            quorum.replace(old.name(), QuorumEdge.beside(graph, node, drivers, options), preparation, progress);
         } catch (IOException e) {
             undoing.run();
             throw new IOException(
@@ -82,18 +80,35 @@ record ChildReplacement(
         }
     }
 
-    /// Whether the new child is larger, and neither a state file nor a majority would give the size at the next start.
-    private boolean needsExplicitSize(NewFile file, boolean isSame) throws IOException {
-        List<ChildStatus> children = quorum.status();
-        long exact = children.stream()
-                .filter(it -> !it.name().equals(old.name()) && it.child().gate().size() == quorum.size())
-                .count();
-        if (!quorum.stateFiles().isEmpty() || 2 * exact > children.size() || file.isResizable()) {
-            return false;
+    /// Removes the new child of an interrupted replacement, unless it works.
+    ///
+    /// @param next the storage of this replacement. If that is an export that is down, the earlier one is kept
+    private void abandonInterrupted(NewFile next) throws IOException {
+        for (ChildStatus child : quorum.status()) {
+            if (child.replaces() != null && isWorking(child)) {
+                throw new IOException(("%1$s is still being filled to replace %2$s. Run `lockstep quorum replace"
+                                + " %2$s %1$s` to wait for that, and press Ctrl-C there to cancel it")
+                        .formatted(child.name(), child.replaces()));
+            } else if (child.replaces() != null) {
+                if (!next.isResizable()) {
+                    inspect(next.tree(), true).close();
+                }
+                QuorumEdge edge = edgeOf(child);
+                quorum.removeChild(child.name());
+                boolean _ = edge.close();
+            }
         }
-        try (OpenImage opened = inspect(file.tree(), isSame)) {
-            return opened.connect(true).size() > quorum.size();
-        }
+    }
+
+    private QuorumEdge edgeOf(ChildStatus child) throws IOException {
+        return QuorumEdge.of(quorum).stream()
+                .filter(it -> it.name().equals(child.name()))
+                .findFirst()
+                .orElseThrow(() -> new IOException(child.name() + " has left the quorum"));
+    }
+
+    static boolean isWorking(ChildStatus child) {
+        return child.state() != State.OFFLINE && child.state() != State.FAILED;
     }
 
     private boolean isOtherChildsExport(NewFile file, boolean isSame) throws IOException {
@@ -191,7 +206,7 @@ record ChildReplacement(
     /// Returns the nodes of the children that answer requests, the old child first.
     private List<Node> models() {
         return quorum.status().stream()
-                .filter(it -> it.state() != State.OFFLINE && it.state() != State.FAILED)
+                .filter(ChildReplacement::isWorking)
                 .sorted(Comparator.comparing(it -> !it.name().equals(old.name())))
                 .flatMap(it -> Stream.ofNullable(graph.node(it.child().node())))
                 .toList();

@@ -1,16 +1,20 @@
 package dev.lockstep.control.quorum;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.graph.Access;
 import dev.lockstep.block.graph.EdgeReport;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.job.LiveJob;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.block.open.QuorumEdge;
 import dev.lockstep.block.open.Registry;
+import dev.lockstep.block.quorum.ChildStatus;
+import dev.lockstep.block.quorum.Progress;
 import dev.lockstep.block.quorum.QuorumDevice;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command;
@@ -31,6 +35,7 @@ import java.util.Collections;
 import java.util.List;
 import java.util.Map;
 import java.util.WeakHashMap;
+import java.util.function.Predicate;
 import org.jspecify.annotations.Nullable;
 import tools.jackson.databind.node.ArrayNode;
 import tools.jackson.databind.node.ObjectNode;
@@ -112,8 +117,8 @@ public final class QuorumCommands {
                         this::verify),
                 Command.action(
                         "quorum-replace",
-                        "Starts a job that copies a quorum's disk to a new child, and then removes an old one. QEMU has"
-                                + " no such command.",
+                        "Starts a job that copies a quorum's disk to a new child, and then removes an old one. If that"
+                                + " replacement was interrupted, the job completes it. QEMU has no such command.",
                         Replacement.class,
                         this::replace));
     }
@@ -136,7 +141,11 @@ public final class QuorumCommands {
     /// Returns the name that opens a quorum with its current children.
     private String name(Node node, QuorumDevice quorum) throws BlockException {
         List<Option> children = new ArrayList<>();
+        String pending = QuorumEdge.pendingRole(quorum);
         for (QuorumEdge edge : QuorumEdge.of(quorum)) {
+            if (edge.role().equals(pending)) {
+                continue;
+            }
             Options own = edge.options();
             Node child = ChildOptions.child(graph, node, edge.role());
             if (own != null) {
@@ -175,21 +184,52 @@ public final class QuorumCommands {
     private void replace(Replacement asked) throws IOException {
         Node node = names.node(asked.nodeName());
         QuorumDevice quorum = idleQuorum(node);
-        var replacement = new ChildReplacement(
-                graph,
-                node,
-                quorum,
-                nodes,
-                drivers,
-                objects,
-                QuorumVerification.child(quorum, asked.child()),
-                asked.target(),
-                asked.force());
-        start(
-                asked.jobId(),
-                "quorum-replace",
-                node,
-                job -> nodes.switches().replaceChild(node, () -> replacement.run(job::advance)));
+        ImageWork.Step step;
+        ChildStatus begun = findBegun(node, quorum, asked);
+        if (begun != null) {
+            step = job -> quorum.resumeReplacement(begun.name(), replacementProgress(job));
+        } else {
+            ChildStatus old = QuorumVerification.child(quorum, asked.child());
+            var replacement = new ChildReplacement(
+                    graph, node, quorum, nodes, drivers, objects, old, asked.target(), asked.force());
+            step = job -> replacement.run(replacementProgress(job));
+        }
+        start(asked.jobId(), "quorum-replace", node, job -> nodes.switches().replaceChild(node, () -> step.run(job)));
+    }
+
+    /// Returns the new child if an earlier command has begun or completed the same replacement, and otherwise null.
+    private @Nullable ChildStatus findBegun(Node node, QuorumDevice quorum, Replacement asked) throws BlockException {
+        Options storage = ChildOptions.withoutTuning(ChildOptions.storage(QuorumTree.child(asked.target())));
+        String target = QuorumEdge.beside(graph, node, drivers, storage).name();
+        Predicate<String> isOld = name -> QuorumName.isSameChild(name, asked.child());
+        List<ChildStatus> children = quorum.status();
+        ChildStatus next = children.stream()
+                .filter(it -> QuorumName.isSameChild(it.name(), target))
+                .findFirst()
+                .orElse(null);
+        if (next == null || !ChildReplacement.isWorking(next)) {
+            return null;
+        } else if (next.replaces() != null) {
+            return isOld.test(next.replaces()) ? next : null;
+        } else if (isOld.test(next.name())) {
+            // A child that is replaced in place is a member from the beginning.
+            return next.state() == ChildStatus.State.OUTDATED && !asked.force() ? next : null;
+        }
+        boolean hasLeft = children.stream().map(ChildStatus::name).noneMatch(isOld);
+        return hasLeft && quorum.hasReplaced(next.name(), isOld) ? next : null;
+    }
+
+    /// A user's cancellation removes the new child. A stop keeps it, so that the next start continues to fill it.
+    private Progress replacementProgress(LiveJob job) {
+        return (doneBytes, totalBytes) -> {
+            try {
+                job.advance(doneBytes, totalBytes);
+            } catch (BlockException e) {
+                throw jobs.isStopping()
+                        ? new BlockException(Kind.GONE, "the server is stopping", e)
+                        : new BlockException(Kind.IO, String.valueOf(e.getMessage()), e);
+            }
+        };
     }
 
     private QuorumDevice idleQuorum(Node node) throws QmpException {
@@ -211,7 +251,7 @@ public final class QuorumCommands {
                 step.run(job);
             } catch (IOException e) {
                 // The job table would reduce an I/O error to its `strerror` text, which names no child.
-                throw new BlockException(BlockException.Kind.INVALID, FileErrors.describe(e), e);
+                throw new BlockException(Kind.INVALID, FileErrors.describe(e), e);
             } finally {
                 graph.disconnect(use);
             }

@@ -4,7 +4,9 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.file.FileErrors;
+import dev.lockstep.block.file.ImageIdentity;
 import dev.lockstep.block.open.Options;
+import dev.lockstep.block.quorum.state.HostStates;
 import dev.lockstep.block.quorum.state.LocalSite;
 import java.io.IOException;
 import java.nio.file.Files;
@@ -88,13 +90,18 @@ public final class ReplicaState {
 
     /// Fails if an image is the child of a quorum.
     static void requireOutsideQuorum(Options image) throws BlockException {
-        Optional<String> file = findBeside(storageOf(image), LocalSite.SUFFIX);
-        if (file.isPresent()) {
+        ImagePlace child = storageOf(image);
+        Optional<String> state = ImageIdentity.isOfDevice(child.identity())
+                ? FileCalls.call(() -> Optional.of(HostStates.usual().ofDevice(child.identity()))
+                        .filter(Files::exists)
+                        .map(Path::toString))
+                : findBeside(child, LocalSite.SUFFIX).map(it -> it + LocalSite.SUFFIX);
+        if (state.isPresent()) {
             throw new BlockException(
                     Kind.INVALID,
-                    ("cannot write to %1$s: it is one child of a quorum, which would undo the writes. Name the whole"
-                                    + " quorum. To take the image out of the quorum, delete its state file '%1$s%2$s'")
-                            .formatted(file.get(), LocalSite.SUFFIX));
+                    ("cannot write to %s: it is one child of a quorum, which would undo the writes. Name the whole"
+                                    + " quorum. To take the image out of the quorum, delete its state file '%s'")
+                            .formatted(child.given(), state.get()));
         }
     }
 

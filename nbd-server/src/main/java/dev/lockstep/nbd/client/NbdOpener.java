@@ -98,20 +98,12 @@ public record NbdOpener(Function<String, @Nullable TlsCredentials> credentials, 
             Duration delay = options.has("reconnect-delay")
                     ? Duration.ofNanos(1)
                     : usual.timeouts().reconnectDelay();
-            return new Opening() {
-                @Override
-                public RemoteDevice open() throws BlockException {
-                    return (reconnectsAnyway
+            return Opening.at(
+                    complete.uri().format(),
+                    () -> (reconnectsAnyway
                                     ? RemoteDevice.openToRead(complete.withReconnectDelay(delay))
                                     : RemoteDevice.open(complete))
-                            .asNode();
-                }
-
-                @Override
-                public String address() {
-                    return complete.uri().format();
-                }
-            };
+                            .asNode());
         }
         if (!complete.timeouts().reconnectDelay().isZero()
                 || !complete.timeouts().openTimeout().isZero()
