@@ -1,6 +1,5 @@
 package dev.lockstep.cli.demo;
 
-import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.io.RandomAccessFile;
 import java.nio.file.Files;
@@ -10,16 +9,15 @@ import java.util.List;
 import java.util.Random;
 import java.util.concurrent.Callable;
 import picocli.CommandLine.Command;
-import tools.jackson.databind.JsonNode;
 
 /// `lockstep demo quorum`.
 @Command(
         name = "quorum",
         description = {
-            "Serve three images as one disk, corrupt one, and see it outvoted and repaired.",
+            "Serve two images as a mirror, corrupt one, and see a checksum find and repair the damage.",
             "",
             "The demo runs in a temporary directory, and needs no other program. The exit status is 0 only if the"
-                    + " client read the right data and all three images contain it at the end."
+                    + " client read the right data and both images contain it at the end."
         },
         footer = {"", "Example:", "  lockstep demo quorum"})
 final class QuorumDemoCommand implements Callable<Integer> {
@@ -35,8 +33,9 @@ final class QuorumDemoCommand implements Callable<Integer> {
     }
 
     private static void run(DemoStage stage) throws IOException, InterruptedException {
-        stage.beginStep("Serve three images as one disk. Two of them must agree on every read.");
-        List<Path> images = List.of(stage.file("a.raw"), stage.file("b.raw"), stage.file("c.raw"));
+        stage.beginStep("Serve two images as a mirror. Either of them suffices to run it.");
+        stage.export("LOCKSTEP_STATE_DIR", stage.file("state").toString());
+        List<Path> images = List.of(stage.file("a.raw"), stage.file("b.raw"));
         byte[] data = new byte[SIZE_BYTES];
         for (Path image : images) {
             Files.write(image, data);
@@ -51,35 +50,35 @@ final class QuorumDemoCommand implements Callable<Integer> {
                 stage.file("disk.sock").toString(),
                 "--monitor",
                 monitor,
-                "quorum:2/3,repair:%s:%s:%s".formatted(images.toArray()));
+                "quorum:1/2:%s:%s".formatted(images.toArray()));
 
-        stage.beginStep("A client writes to the disk.");
+        stage.beginStep("A client writes to the disk. Each block gets a checksum.");
         new Random(1).nextBytes(data);
         String _ =
                 stage.run("copy", Files.write(stage.file("written.raw"), data).toString(), served.uri());
 
-        stage.beginStep("One image is corrupted.");
-        try (RandomAccessFile victim = new RandomAccessFile(images.get(1).toFile(), "rw")) {
-            victim.seek(SIZE_BYTES / 2);
+        stage.beginStep("The image from which the server reads is corrupted.");
+        try (RandomAccessFile victim = new RandomAccessFile(images.getFirst().toFile(), "rw")) {
             victim.write(new byte[DAMAGE_BYTES]);
         }
-        stage.print("%d bytes of %s were overwritten with zeroes".formatted(DAMAGE_BYTES, images.get(1)));
+        stage.print("the first %d bytes of %s were overwritten with zeroes".formatted(DAMAGE_BYTES, images.getFirst()));
 
-        stage.beginStep("The client reads the disk. The corrupt image is outvoted and repaired.");
+        stage.beginStep("The client reads the disk. The checksum rejects that block, and the other image repairs it.");
         Path read = stage.file("read.raw");
         String _ = stage.run("copy", served.uri(), read.toString());
         requireContents(read, data);
-        for (JsonNode child : Json.parse(stage.runQuietly("ctl", "--monitor", monitor, "--json", "query-quorum"))) {
-            stage.print("  %s: faults %s, repaired bytes %s"
-                    .formatted(child.path("filename").asString(), child.path("faults"), child.path("repaired-bytes")));
-        }
+        // The stage shortens the paths, so their heading must lose as much.
+        String padding = " ".repeat(stage.file("").toString().length() + 1);
+        stage.runQuietly("quorum", "status", "--monitor", monitor)
+                .lines()
+                .forEach(line -> stage.print("  " + line.replace(padding, "")));
 
         stage.beginStep("Stop the server, and compare the images.");
         served.server().terminate();
         for (Path image : images) {
             requireContents(image, data);
         }
-        stage.print("the client read what it had written, and all three images contain it");
+        stage.print("the client read what it had written, and both images contain it");
     }
 
     private static void requireContents(Path file, byte[] written) throws IOException {
