@@ -21,7 +21,8 @@ import org.junit.jupiter.api.io.TempDir;
 class QuorumHealthTest {
     @Test
     void an_outvoted_child_fails_the_health_check_until_it_is_overwritten(@TempDir Path directory) throws Exception {
-        StringBuilder options = new StringBuilder("driver=quorum,node-name=top,vote-threshold=2");
+        // With a state, the computation of the checksums would also find the damage, and repair it.
+        StringBuilder options = new StringBuilder("driver=quorum,node-name=top,vote-threshold=2,state=off");
         for (int child = 0; child < 3; child++) {
             byte[] data = new byte[4096];
             data[1000] = (byte) (child % 2);
@@ -42,6 +43,24 @@ class QuorumHealthTest {
             assertEquals(List.of(0.0, 1.0, 0.0), values(server, "lockstep_quorum_faults"));
 
             top.device().zero(0, 4096, WriteFlag.NONE);
+            assertEquals(List.of(), server.failures());
+        }
+    }
+
+    @Test
+    void missing_checksums_are_counted_but_pass_the_health_check(@TempDir Path directory) throws Exception {
+        try (QmpServer monitor = new QmpServer(new QmpServer.Version(0, 0, 0), InstantSource.system());
+                Daemon daemon = new Daemon(monitor)) {
+            for (String state : List.of("on", "off")) {
+                StringBuilder options = new StringBuilder("driver=quorum,node-name=%1$s,state=%1$s".formatted(state));
+                for (int child = 0; child < 2; child++) {
+                    options.append(",children.%1$d.driver=file,children.%1$d.filename=%2$s"
+                            .formatted(child, Files.write(directory.resolve(state + child), new byte[8192])));
+                }
+                daemon.execute("blockdev-add", KeyValues.parse(options.toString()));
+            }
+            ServerState server = new ServerState(monitor::execute);
+            assertEquals(List.of(8192.0, 0.0), values(server, "lockstep_quorum_unchecked_bytes"));
             assertEquals(List.of(), server.failures());
         }
     }

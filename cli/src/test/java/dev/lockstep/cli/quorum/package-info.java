@@ -1,0 +1,4 @@
+@NullMarked
+package dev.lockstep.cli.quorum;
+
+import org.jspecify.annotations.NullMarked;
