@@ -15,7 +15,7 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: '{{ $labels.instance }} has a failed disk or cannot serve clients. /healthz shows the cause.'
+          summary: '{{ $labels.instance }} has a failed disk, lacks a copy of a quorum, or cannot serve clients. /healthz shows the cause.'
 
       - alert: LockstepRequestsFail
         expr: rate(lockstep_failed_requests_total[5m]) > 0

@@ -19,6 +19,7 @@ import dev.lockstep.block.overlay.BufferOverlay;
 import dev.lockstep.block.overlay.BufferStore;
 import dev.lockstep.block.overlay.ByteBudget;
 import dev.lockstep.block.quorum.QuorumDevice;
+import dev.lockstep.image.switches.QuorumNotes;
 import java.io.Flushable;
 import java.io.IOException;
 import java.util.ArrayDeque;
@@ -80,17 +81,19 @@ public final class OpenImage implements AutoCloseable {
             throws BlockException {
         QuorumTree.requireOneLayout(tree, defaults, drivers);
         OpenImage image = new OpenImage(graph, tree, defaults, drivers);
-        if (tree.find("backing") == null) {
-            try {
+        try {
+            QuorumNotes.of(graph, image.image)
+                    .check(!image.image.device().capabilities().readOnly());
+            if (tree.find("backing") == null) {
                 TemplateExtension.requireWholeBacking(image.image);
-            } catch (BlockException e) {
-                try {
-                    image.close();
-                } catch (IOException closing) {
-                    e.addSuppressed(closing);
-                }
-                throw e;
             }
+        } catch (BlockException e) {
+            try {
+                image.close();
+            } catch (IOException closing) {
+                e.addSuppressed(closing);
+            }
+            throw e;
         }
         return image;
     }

@@ -1,22 +1,34 @@
 package dev.lockstep.control;
 
+import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
-import static org.junit.jupiter.api.Assertions.assertNull;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Digests;
+import dev.lockstep.block.file.ImageIdentity;
+import dev.lockstep.block.open.Inherited;
+import dev.lockstep.block.open.Options;
+import dev.lockstep.image.Drivers;
 import dev.lockstep.image.KeyValues;
+import dev.lockstep.image.OpenImage;
 import dev.lockstep.image.switches.ImagePlace;
 import dev.lockstep.image.switches.NamedImage;
-import dev.lockstep.image.switches.SwitchRecord.Start;
+import dev.lockstep.qmp.Json;
+import java.io.IOException;
 import java.nio.file.Files;
+import java.nio.file.Path;
 import java.util.List;
+import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
+import tools.jackson.databind.node.ObjectNode;
 
-/// Switches of a disk that is a quorum, and the marks beside the children that it has left.
+/// Switches of a disk that is a quorum, and the note or the earlier release's marks in a quorum that it has left.
 class QuorumSwitchesTest extends SwitchFixture {
     private static final String QUORUM = "quorum,node-name=disk,vote-threshold=1,children.0.driver=file,"
             + "children.0.filename=@vm/a,children.1.driver=file,children.1.node-name=b,children.1.filename=@";
@@ -103,10 +115,12 @@ class QuorumSwitchesTest extends SwitchFixture {
 
         command = List.of(changed);
         assertTrue(refusal().contains("to " + file("vm/s")), this::refusal);
-        String location = ImagePlace.locate(KeyValues.parse(changed.replace("@", directory + "/"), "driver"));
-        NamedImage reader = new NamedImage(store(), location, Start.NONE, true);
-        assertNull(reader.resolve());
-        assertTrue(reader.isProtected());
+        stopDaemon();
+        startDaemon();
+        Options tree = tree(changed);
+        assertThrows(BlockException.class, () -> OpenImage.open(tree, Inherited.NOTHING, Drivers.all()));
+        OpenImage.open(tree, Inherited.NOTHING.withReadOnly(true), Drivers.all())
+                .close();
 
         switch (change) {
             case "mv" -> Files.move(file("new"), file("vm"));
@@ -125,7 +139,11 @@ class QuorumSwitchesTest extends SwitchFixture {
         copyDirectory();
         command = List.of(quorum.replace("@vm", "@new"));
 
-        assertTrue(records().forget(ImagePlace.of(refusal().replaceFirst(".* forget '(.*)'", "$1"))));
+        assertTrue(refusal().contains("disk forget"));
+        stopDaemon();
+        startDaemon();
+
+        assertTrue(records().forget(tree(command.getFirst()), Drivers.all()));
 
         restart();
         assertEquals(0, read("e", 0));
@@ -150,6 +168,7 @@ class QuorumSwitchesTest extends SwitchFixture {
         String quorum = startQuorum();
         snapshot("vm/s");
         write("e", 0, ++value);
+        markAsEarlierRelease();
         byte[] mark = Files.readAllBytes(file("vm/b.quorum.switched"));
         assertEquals("", runJob("block-commit", "'device': 'e'", true));
         assertFalse(Files.exists(file("vm/a.quorum.switched")) || Files.exists(file("vm/b.quorum.switched")));
@@ -163,7 +182,7 @@ class QuorumSwitchesTest extends SwitchFixture {
     }
 
     @Test
-    void marksOnlyTheChildThatAMirrorHasReplaced() throws Exception {
+    void servesTheCurrentDataOfAMovedQuorumWhoseChildAMirrorHasReplaced() throws Exception {
         String quorum = startQuorum().replace("@vm", "@new");
         addFile("c", SIZE);
         assertEquals(
@@ -172,8 +191,8 @@ class QuorumSwitchesTest extends SwitchFixture {
         stopDaemon();
         startDaemon();
         Files.move(file("vm"), file("new"));
-        command = List.of(quorum);
-        assertTrue(refusal().contains("is outdated"));
+        start(quorum);
+        assertEquals(value, read("e", 0));
 
         start(quorum.replace("@new/b", "@c"));
 
@@ -181,25 +200,14 @@ class QuorumSwitchesTest extends SwitchFixture {
     }
 
     @Test
-    void marksTheChildrenOfAQuorumWhoseRecordAnEarlierReleaseHasWritten() throws Exception {
-        String quorum = startQuorum();
-        snapshot("vm/s");
-        Files.delete(file("vm/a.quorum.switched"));
-        Files.delete(file("vm/b.quorum.switched"));
-        assertSurvivesRestart();
-        Files.move(file("vm"), file("new"));
-        Files.delete(file("new/a"));
-        Files.delete(file("new/a.quorum.switched"));
-        command = List.of(quorum.replace("@vm", "@new"));
-        assertTrue(refusal().contains("is outdated"));
-    }
-
-    @Test
     void deletesTheMarkThatANewChildFindsUnderItsName() throws Exception {
         startQuorum();
         move("moved", "raw");
+        markAsEarlierRelease();
         Files.move(file("vm/a"), file("x"));
         Files.move(file("vm/b"), file("y"));
+        Files.delete(file("vm/a.quorum"));
+        Files.delete(file("vm/b.quorum"));
         String other = QUORUM.replace("@vm/a", "@x");
         server = "other";
         start(other + "y");
@@ -213,6 +221,7 @@ class QuorumSwitchesTest extends SwitchFixture {
     void servesAnotherQuorumWhoseChildHasTheNameOfAMarkedOne(boolean isSameFile) throws Exception {
         startQuorum();
         move("moved", "raw");
+        markAsEarlierRelease();
         stopDaemon();
         startDaemon();
         Files.delete(file("vm/a.quorum"));
@@ -231,7 +240,7 @@ class QuorumSwitchesTest extends SwitchFixture {
     }
 
     @Test
-    void marksTheChildrenInADirectoryWhoseNameHasAComma() throws Exception {
+    void refusesALeftQuorumFromADirectoryWhoseNameHasAComma() throws Exception {
         Files.copy(file("vm/a"), file("vm/b"));
         Files.move(file("vm"), file("web, mail and dns"));
         start((QUORUM + "vm/b").replace("@vm", "@web,, mail and dns"));
@@ -262,6 +271,108 @@ class QuorumSwitchesTest extends SwitchFixture {
         assertEquals("", runJob("block-commit", "'device': 'e'", true));
         assertEquals("", replaceChild("b", "d"));
         assertEquals(7, Files.readAllBytes(file("d"))[0]);
+    }
+
+    @Test
+    void honoursTheMarksOfAnEarlierRelease() throws Exception {
+        Files.copy(file("vm/a"), file("vm/b"));
+        // Without a state there is no note.
+        String quorum = QUORUM + "vm/b,state=off";
+        start(quorum);
+        snapshot("vm/s");
+        markAsEarlierRelease();
+        assertSurvivesRestart();
+        Files.move(file("vm"), file("new"));
+        command = List.of(quorum.replace("@vm", "@new"));
+
+        assertTrue(records().forget(ImagePlace.of(refusal().replaceFirst(".* forget '(.*)'", "$1"))));
+
+        restart();
+        assertEquals(0, read("e", 0));
+    }
+
+    @Test
+    void refusesAQuorumThatAReopenHasLeft() throws Exception {
+        Files.copy(file("vm/a"), file("vm/b"));
+        String quorum = QUORUM.replace("=disk", "=below") + "vm/b";
+        String raw = "raw,node-name=disk,file=below";
+        start(quorum, raw);
+        addFile("c", SIZE);
+        run("blockdev-reopen", "{'options': [{'driver': 'raw', 'node-name': 'disk', 'file': 'c'}]}");
+        command = List.of(quorum.replace("@vm", "@vm/."), raw);
+        assertTrue(refusal().contains("to " + file("c")), this::refusal);
+    }
+
+    @Test
+    void deletesTheNoteOfASwitchThatCannotBeRecorded() throws Exception {
+        startQuorum();
+        Files.createFile(file("state"));
+        assertThrows(IOException.class, () -> snapshot("vm/s"));
+        Files.delete(file("state"));
+        assertSurvivesRestart();
+    }
+
+    @Test
+    void needsAttentionUntilASnapshotIsMerged() throws Exception {
+        startQuorum();
+        snapshot("vm/s");
+        assertFalse(isHealthy());
+        restart();
+        assertFalse(isHealthy());
+        assertEquals("", runJob("block-commit", "'device': 'e'", true));
+        assertTrue(isHealthy());
+    }
+
+    @Test
+    void staysHealthyBelowAnOverlayThatIsAQuorum() throws Exception {
+        String quorum = startQuorum();
+        for (String child : List.of("x", "y")) {
+            Files.createFile(file(child));
+        }
+        add(
+                "mirror",
+                "quorum",
+                "'vote-threshold': 1, 'children': [{'driver': 'file', 'filename': '@x'}, {'driver': 'file', 'filename': '@y'}]");
+        run(
+                "blockdev-create",
+                "{'job-id': 'j', 'options': {'driver': 'qcow2', 'file': 'mirror', 'size': %d}}".formatted(SIZE));
+        assertEquals("", dismiss());
+        add("top", "qcow2", "'file': 'mirror', 'backing': null");
+        run("blockdev-snapshot", "{'node': 'disk', 'overlay': 'top'}");
+        assertTrue(isHealthy());
+        command = List.of(quorum.replace("@vm", "@vm/."));
+        assertTrue(refusal().contains("is outdated"));
+    }
+
+    private boolean isHealthy() throws Exception {
+        boolean isHealthy =
+                !run("quorum-status", "{}").findValuesAsString("healthy").contains("false");
+        assertEquals(
+                isHealthy,
+                !run("query-disk-health", "{}").findValuesAsString("healthy").contains("false"));
+        return isHealthy;
+    }
+
+    /// Release 0.2.0-beta8 has copied the quorum's record to its children.
+    private void markAsEarlierRelease() throws IOException {
+        try (Stream<Path> files = Files.list(file("state"))) {
+            Path record = files.filter(it -> it.toString().endsWith(".json"))
+                    .findFirst()
+                    .orElseThrow();
+            for (String child : List.of("vm/a", "vm/b")) {
+                Path mark = Files.createFile(file(child + ".quorum.switched"));
+                ObjectNode json = ((ObjectNode) Json.parse(Files.readString(record))).without("crc32c");
+                json.put("file", ImageIdentity.of(mark))
+                        .withObject("image")
+                        .put("identity", ImageIdentity.of(file(child)));
+                json.put("crc32c", Integer.toUnsignedLong(Digests.crc32c(UTF_8.encode(json.toString()))));
+                Files.writeString(mark, json.toString());
+            }
+        }
+    }
+
+    private Options tree(String node) {
+        return KeyValues.parse(node.replace("@", directory + "/"), "driver");
     }
 
     private String startQuorum() throws Exception {

@@ -3,6 +3,8 @@ package dev.lockstep.cli.disk;
 import dev.lockstep.block.open.ImageName;
 import dev.lockstep.cli.common.CommandGroup;
 import dev.lockstep.cli.common.Converters;
+import dev.lockstep.cli.img.ObjectArguments;
+import dev.lockstep.image.Drivers;
 import dev.lockstep.image.ImageText;
 import dev.lockstep.image.switches.DiskRecords;
 import dev.lockstep.image.switches.ImagePlace;
@@ -82,7 +84,8 @@ public final class DiskCommand extends CommandGroup {
             ObjectNode request =
                     Json.object().put("type", type).put("speed", rate.count()).put("decrypt", decrypt);
             if (image != null) {
-                request.put("image", absolute(image));
+                boolean isQuorumBase = image.equals("quorum") && type.matches("merge|pull");
+                request.put("image", isQuorumBase ? image : absolute(image));
             }
             addArguments(request);
             client.run((format == null ? request : request.put("format", format)).put("force", force));
@@ -190,15 +193,18 @@ public final class DiskCommand extends CommandGroup {
     static final class Forget implements Callable<Integer> {
         @Parameters(
                 paramLabel = "IMAGE",
-                description = "The old image: a file, a URI, or the name in an error message.")
+                description = "The old image: a file, a URI, a quorum's name, or the name in an error message.")
         private String image = "";
+
+        @Mixin
+        private ObjectArguments objects = new ObjectArguments();
 
         @Override
         public Integer call() throws IOException {
             SwitchStore store = SwitchStore.HOST;
             DiskRecords records = new DiskRecords(store);
             if (!records.forget(ImagePlace.of(image))
-                    && !records.forget(ImagePlace.of(ImagePlace.locate(ImageText.parse(image))))) {
+                    && !records.forget(ImageText.parse(image), Drivers.all(objects.objects()))) {
                 throw new IOException(
                         "cannot forget %s: no switch is recorded beside it or in %s. Check the name, and run the command as the server's user"
                                 .formatted(image, store.directory()));

@@ -21,6 +21,7 @@ import dev.lockstep.image.Drivers;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.OpenImage;
 import dev.lockstep.image.UserObjects;
+import dev.lockstep.image.switches.QuorumNotes;
 import dev.lockstep.image.switches.SwitchStore;
 import dev.lockstep.nbd.MarkedBytes;
 import dev.lockstep.nbd.MetaContext;
@@ -226,7 +227,8 @@ final class NbdImage {
         StartNodes.Origin origin = start.origin("");
         Options tree = Objects.requireNonNull(start.options("", disk));
         hasWindow &= tree.equals(disk);
-        readOnly |= !defaults().readOnly() && BaseRule.warnIfProtected(tree);
+        boolean isProtected = !defaults().readOnly() && BaseRule.warnIfProtected(tree);
+        readOnly |= isProtected;
         OpenImage image;
         try {
             image = OpenImage.open(monitor.graph(objects), hasWindow ? named : tree, defaults(), Drivers.all(objects));
@@ -237,6 +239,10 @@ final class NbdImage {
         monitor.setOrigin(snapshot ? null : origin);
         boolean done = false;
         try {
+            if (isProtected) {
+                // The overlay may be the disk's own snapshot, whose clients must not receive older data.
+                QuorumNotes.of(image.graph(), image.image()).check(true);
+            }
             if (snapshot) {
                 image.snapshot(temporaryStore());
             }

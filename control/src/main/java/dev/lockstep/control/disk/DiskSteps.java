@@ -180,9 +180,12 @@ final class DiskSteps {
                 () -> {});
     }
 
+    /// The word `quorum` selects the first image that is one, whatever its node's name is.
     private int depthOf(String image) throws IOException {
         return IntStream.range(0, chain.size())
-                .filter(depth -> DiskServer.isSame(image, server.name(chain.get(depth))))
+                .filter(depth -> DiskServer.isSame(image, server.name(chain.get(depth)))
+                        || (image.equals("quorum")
+                                && server.name(chain.get(depth)).startsWith("quorum ")))
                 .findFirst()
                 .orElseThrow(() -> new IOException(
                         "%s is not among the images that `lockstep disk status` lists".formatted(image)));

@@ -18,6 +18,7 @@ import dev.lockstep.image.ReplicatedDisk;
 import dev.lockstep.image.switches.DiskRecords;
 import dev.lockstep.image.switches.ImagePlace;
 import dev.lockstep.image.switches.NamedImage;
+import dev.lockstep.image.switches.QuorumNotes;
 import dev.lockstep.image.switches.ReplicaState;
 import dev.lockstep.image.switches.SwitchRecord;
 import dev.lockstep.image.switches.SwitchRecord.Current;
@@ -209,6 +210,9 @@ public final class DiskSwitches implements SwitchRecorder {
         Map<String, Disk> switched = new HashMap<>();
         List<Disk> written = new ArrayList<>();
         List<Disk> quorums = new ArrayList<>();
+        // A note is stored before its record and deleted after it, so no crash lets a quorum serve old data.
+        List<QuorumNotes> left = new ArrayList<>();
+        List<QuorumNotes> reached = new ArrayList<>();
         try {
             for (Map.Entry<String, Disk> each : disks.entrySet()) {
                 Disk old = each.getValue();
@@ -238,6 +242,12 @@ public final class DiskSwitches implements SwitchRecorder {
                 if (!now.options().equals(old.now().options())
                         || !now.layers().equals(old.now().layers())) {
                     written.add(old);
+                    for (QuorumNotes notes :
+                            now.readOnly() ? List.<QuorumNotes>of() : leftQuorums(old, top, replaced)) {
+                        left.add(notes);
+                        notes.write(now.place());
+                    }
+                    reached.add(QuorumNotes.of(graph, top));
                     commit(old, disk);
                     if (locate(before).startsWith(ImagePlace.QUORUM) && !before.equals(top)) {
                         // Its children may have changed, and the start command with them.
@@ -247,6 +257,7 @@ public final class DiskSwitches implements SwitchRecorder {
             }
         } catch (IOException e) {
             written.forEach(old -> attempt(() -> settle(old, true)));
+            left.forEach(notes -> attempt(notes::delete));
             if (e instanceof BlockException refusal) {
                 throw refusal;
             }
@@ -265,9 +276,24 @@ public final class DiskSwitches implements SwitchRecorder {
                 markServed(disk);
             }
         });
+        reached.forEach(notes -> attempt(notes::delete));
         graph.nodes().stream()
                 .filter(node -> unowned.contains(node.name()) && !replaced.isEmpty())
                 .forEach(graph::leaveToUsers);
+    }
+
+    /// Returns the quorums that a change takes out of a disk's top image.
+    private List<QuorumNotes> leftQuorums(Disk old, Node top, Map<Node, Node> replaced) {
+        Map<Node, Node> steps = new HashMap<>(replaced);
+        // A reopen with another `file` replaces no node.
+        graph.nodes().stream()
+                .filter(it -> it.driver().equals("quorum")
+                        && locate(it).equals(old.now().place().given()))
+                .forEach(it -> steps.put(it, top));
+        return steps.entrySet().stream()
+                .filter(step -> graph.isAbove(top, image(step.getValue())))
+                .map(step -> QuorumNotes.of(graph, step.getKey()).without(QuorumNotes.of(graph, step.getValue())))
+                .toList();
     }
 
     /// Whether a change may have affected a disk's images. It does no I/O, as most transactions affect none.
@@ -333,6 +359,7 @@ public final class DiskSwitches implements SwitchRecorder {
     void requireCurrent(Node node) throws BlockException {
         try {
             Current _ = new NamedImage(store, locate(image(node)), Start.NONE, false).resolve();
+            QuorumNotes.of(graph, node).check(true);
         } catch (IOException e) {
             throw new BlockException(BlockException.Kind.INVALID, String.valueOf(e.getMessage()), e);
         }
@@ -351,6 +378,7 @@ public final class DiskSwitches implements SwitchRecorder {
         if (writes && !isRecorded(node)) {
             returnTo(node);
         }
+        QuorumNotes.of(graph, node).check(writes);
         if (start != null && !isRecorded(node)) {
             add(image(node), start, writes);
         }
@@ -393,6 +421,7 @@ public final class DiskSwitches implements SwitchRecorder {
                     && (holds(node, old.named()) || holds(node, old.now().place()))) {
                 Disk disk = old.at(image(node).name(), describe(image(node), old.now(), false));
                 storeStart(disk);
+                QuorumNotes.of(graph, node).delete();
                 each.setValue(disk);
             }
         }

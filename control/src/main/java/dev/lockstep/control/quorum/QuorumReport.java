@@ -1,12 +1,16 @@
 package dev.lockstep.control.quorum;
 
+import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.quorum.ChildStatus;
 import dev.lockstep.block.quorum.QuorumDevice;
 import dev.lockstep.block.quorum.vote.ChildSource;
 import dev.lockstep.block.replication.ReplicationStatus;
+import dev.lockstep.image.switches.ImagePlace;
+import dev.lockstep.image.switches.QuorumNotes;
 import dev.lockstep.qmp.Json;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Locale;
 import java.util.OptionalLong;
@@ -63,7 +67,7 @@ public record QuorumReport(Graph graph) {
     ObjectNode quorum(Node node, QuorumDevice quorum) {
         List<ObjectNode> children =
                 quorum.status().stream().map(child -> child(node, child)).toList();
-        List<String> problems = quorum.stateProblems();
+        List<String> problems = problems(node, quorum);
         OptionalLong unchecked = quorum.uncheckedBytes();
         ObjectNode entry = Json.object()
                 .put("node-name", node.name())
@@ -80,16 +84,49 @@ public record QuorumReport(Graph graph) {
         return entry;
     }
 
-    /// Returns an entry of `query-disk-health` for each problem of a child or of a state file.
+    /// Returns an entry of `query-disk-health` for each problem of a quorum or of its children.
     public ArrayNode problems() {
         ArrayNode all = Json.array();
         for (Node node : graph.nodes()) {
             if (node.bare() instanceof QuorumDevice quorum) {
                 quorum.status().forEach(child -> add(all, child.name(), child.problem()));
-                quorum.stateProblems().forEach(problem -> add(all, node.name(), problem));
+                problems(node, quorum).forEach(problem -> add(all, node.name(), problem));
             }
         }
         return all;
+    }
+
+    /// Returns the problems that concern no single child.
+    private List<String> problems(Node node, QuorumDevice quorum) {
+        List<String> found = new ArrayList<>(quorum.stateProblems());
+        List<Node> overlays =
+                graph.nodes().stream().filter(it -> takesWritesOf(it, node)).toList();
+        for (Node overlay : overlays) {
+            if (QuorumNotes.of(graph, overlay).quorums().isEmpty()) {
+                found.add(
+                        ("the disk's new writes have only one copy, in the overlay %s. To store them in the quorum, run"
+                                        + " `lockstep disk merge --base quorum`, which overwrites the snapshot's earlier data")
+                                .formatted(overlay.filename()));
+            }
+        }
+        String successor = quorum.switchedTo();
+        if (overlays.isEmpty() && !successor.isEmpty() && !successor.startsWith(ImagePlace.QUORUM)) {
+            found.add(("the quorum lacks the later writes of its disk, which has switched to %s. If that is a snapshot,"
+                            + " serve it and complete `lockstep disk merge --base quorum`")
+                    .formatted(successor));
+        }
+        return found;
+    }
+
+    /// Whether a node is the top of a chain in which a quorum is read-only. A backup's overlay leaves it writable.
+    private boolean takesWritesOf(Node top, Node quorum) {
+        Gate edge = top.children().get("backing");
+        Node base = edge == null ? null : graph.target(edge);
+        return base != null && graph.isAbove(base, quorum) && isReadOnly(base) && !isReadOnly(top);
+    }
+
+    private static boolean isReadOnly(Node node) {
+        return node.device().capabilities().readOnly();
     }
 
     private static void add(ArrayNode all, String device, @Nullable String problem) {

@@ -2,6 +2,7 @@ package dev.lockstep.image.switches;
 
 import dev.lockstep.block.file.ImageFiles;
 import dev.lockstep.block.open.Options;
+import dev.lockstep.block.open.Registry;
 import dev.lockstep.image.BaseRule;
 import dev.lockstep.image.switches.SwitchRecord.Current;
 import java.io.File;
@@ -47,6 +48,10 @@ public record DiskRecords(SwitchStore store) {
     ///
     /// @throws IOException if its disk is being served, or its server would keep a copy of the record
     public boolean forget(ImagePlace image) throws IOException {
+        return forget(image, Options.EMPTY.with("filename", image.given()));
+    }
+
+    private boolean forget(ImagePlace image, Options options) throws IOException {
         store.requireAllCopies(image);
         ImagePlace current = currentOf(image);
         if (store.isServed(current) || ImageFiles.hasOtherReader(current.name(), false)) {
@@ -54,13 +59,21 @@ public record DiskRecords(SwitchStore store) {
                     "cannot forget %s: its disk is in use as %s. Stop the server or the program that has that image open"
                             .formatted(image.given(), current.given()));
         }
-        releaseOverlays(image);
+        releaseOverlays(image, options);
         redirect(current, image);
         return store.delete(image);
     }
 
+    /// Makes an image current again, as [#forget(ImagePlace)] does, and also deletes the note in a quorum's state.
+    public boolean forget(Options image, Registry drivers) throws IOException {
+        String location = ImagePlace.locate(image);
+        boolean hadRecord = forget(ImagePlace.of(location), image);
+        boolean hadNote = location.contains(ImagePlace.QUORUM + "[") && QuorumNotes.forget(image, drivers);
+        return hadRecord || hadNote;
+    }
+
     /// The overlays that a disk's snapshots have put on an image are given up when it returns to that image.
-    private void releaseOverlays(ImagePlace image) throws IOException {
+    private void releaseOverlays(ImagePlace image, Options options) throws IOException {
         List<String> files = new ArrayList<>(List.of(currentOf(image).name()));
         for (SwitchRecord record : store.list(image)) {
             if (record.image().name().equals(image.name())) {
@@ -68,7 +81,7 @@ public record DiskRecords(SwitchStore store) {
                 store.follow(record.current()).layers().forEach(it -> files.add(it.replaceFirst("^\\S* ", "")));
             }
         }
-        List<String> _ = BaseRule.release(Options.EMPTY.with("filename", image.given()), files);
+        List<String> _ = BaseRule.release(options, files);
     }
 
     /// Makes a backing image current again, after a disk's top image has been committed into it offline.

@@ -5,6 +5,7 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.QemuLink;
 import dev.lockstep.block.open.Options;
+import dev.lockstep.block.quorum.state.HostStates;
 import dev.lockstep.image.BaseRule;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.switches.SwitchRecord.Current;
@@ -148,6 +149,7 @@ public final class NamedImage {
             NamedImage image = new NamedImage(SwitchStore.HOST, given, Start.NONE, !writes);
             if (use == Use.OVERWRITE) {
                 QuorumMarks.deleteBeside(given);
+                HostStates.usual().forget(List.of(given));
                 CopyClaim.forget(given);
                 if (image.facts != null || given.startsWith(ImagePlace.QUORUM)) {
                     SwitchStore.HOST.overwrite(given);
@@ -344,8 +346,11 @@ public final class NamedImage {
         String use = facts().isReplaced()
                 ? "serve what now has the old name, as after converting the disk back"
                 : "use the old image without the later writes";
-        String back =
-                ". To %s, stop the disk's server, and run: lockstep disk forget '%s'".formatted(use, place.given());
+        // A quorum's location does not open it, which deleting its note requires.
+        String command = place.given().startsWith(ImagePlace.QUORUM)
+                ? " `lockstep disk forget` with the quorum's name"
+                : ": lockstep disk forget '%s'".formatted(place.given());
+        String back = ". To %s, stop the disk's server, and run%s".formatted(use, command);
         return new BlockException(Kind.INVALID, fact() + ". " + remedy + (reads ? "" : back));
     }
 }

@@ -12,8 +12,8 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.LoggerFactory;
 import tools.jackson.databind.JsonNode;
 
-/// The copies of a quorum's record beside its children, which show that it is outdated after their paths have changed.
-/// No server follows them. Any other image has none.
+/// The copies of a quorum's record that release 0.2.0-beta8 has put beside its children, in place of [QuorumNotes].
+/// They are only read and deleted.
 record QuorumMarks(SwitchStore store, ImagePlace quorum) {
     static final String SUFFIX = ".quorum.switched";
 
@@ -22,21 +22,6 @@ record QuorumMarks(SwitchStore store, ImagePlace quorum) {
 
     private interface Visitor<T> {
         List<T> visit(ImagePlace child, Path mark) throws IOException;
-    }
-
-    /// Marks the children that lack the disk's later writes, and deletes the marks of the others.
-    void write(SwitchRecord record) {
-        boolean isOutdated = !record.overwritten() && !record.current().readOnly();
-        List<String> current = children(record.current().place());
-        var _ = visit(children(quorum), (child, mark) -> {
-            if (isOutdated && !current.contains(child.given()) && Files.isRegularFile(Path.of(child.name()))) {
-                ImagePlace left = new ImagePlace(quorum.given(), quorum.name(), child.identity());
-                SwitchRecord copy = new SwitchRecord(left, record.start(), false, record.current(), 0);
-                SwitchStore.replace(mark, copy, store.directory().toAbsolutePath(), child);
-                return List.of();
-            }
-            return delete(mark);
-        });
     }
 
     /// Deletes the marks. Returns whether there were any.

@@ -289,7 +289,6 @@ public record SwitchStore(List<Path> directories) {
                             stored ? directory() : mark.getFirst(),
                             failures);
         }
-        new QuorumMarks(this, record.image()).write(record);
     }
 
     private boolean write(List<Path> files, SwitchRecord record, List<String> failures) {
@@ -298,7 +297,7 @@ public record SwitchStore(List<Path> directories) {
         for (Path file : files) {
             try {
                 Path server = (record.overwritten() || !isOwn ? serverDirectory(file) : directory()).toAbsolutePath();
-                replace(file, record, server, record.image());
+                replace(file, record, server);
                 written = true;
             } catch (IOException e) {
                 failures.add(file + ": " + FileErrors.reason(e));
@@ -309,12 +308,12 @@ public record SwitchStore(List<Path> directories) {
     }
 
     /// Writes one copy of a record. A mark gets the owner and mode of the image beside it.
-    static void replace(Path file, SwitchRecord record, Path server, ImagePlace beside) throws IOException {
+    private static void replace(Path file, SwitchRecord record, Path server) throws IOException {
         AtomicFile.replace(file, temporary -> {
             Files.deleteIfExists(temporary);
             Files.writeString(temporary, record.text(ImageIdentity.of(Files.createFile(temporary)), server.toString()));
             if (file.toString().endsWith(MARK)) {
-                SideFiles.copyAccess(Path.of(beside.name()), temporary);
+                SideFiles.copyAccess(Path.of(record.image().name()), temporary);
             }
         });
     }

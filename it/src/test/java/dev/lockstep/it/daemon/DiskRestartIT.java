@@ -14,6 +14,7 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.attribute.PosixFilePermissions;
 import java.util.List;
+import java.util.Map;
 import java.util.Objects;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
@@ -136,6 +137,64 @@ class DiskRestartIT {
         succeed("img create --force -f raw @peer 2M");
         succeed("img convert -f raw @old @out");
         Lockstep.start(words(node)).close();
+    }
+
+    @Test
+    void a_quorum_needs_attention_until_its_snapshot_is_forgotten_or_merged() {
+        succeed("img create -f raw quorum:1/2:@a:@b 2M");
+        try (Lockstep server = serve("-f raw quorum:1/2:@a:@b")) {
+            succeed("disk snapshot --monitor unix:@qmp @top");
+            io(server, "write -P 7 0 4k");
+        }
+        assertReportsSwitch(2, "quorum status quorum:1/2:@a:@b");
+        assertReportsSwitch(1, "nbd -f raw -k @other quorum:1/2:@./a:@./b");
+        succeed("disk forget quorum:1/2:@a:@b");
+        try (Lockstep server = serve("-f raw quorum:1/2:@a:@b")) {
+            io(server, "read -P 0 0 4k");
+            succeed("disk snapshot --monitor unix:@qmp @second");
+            io(server, "write -P 7 0 4k");
+            Peer.Result status = Lockstep.run(words("quorum status --monitor unix:@qmp"));
+            assertEquals(2, status.exit(), status::toString);
+            succeed(status.output().replaceFirst("(?s).*`lockstep (disk merge.*?)`.*", "$1") + " --monitor unix:@qmp");
+            succeed("quorum status --monitor unix:@qmp");
+        }
+        succeed("quorum verify quorum:1/2:@./a:@./b");
+        try (Lockstep server = serve("-f raw quorum:1/2:@./a:@./b")) {
+            io(server, "read -P 7 0 4k");
+        }
+    }
+
+    @Test
+    void a_new_quorum_has_no_note_of_the_disk_that_has_left_its_files() {
+        succeed("img create -f raw quorum:1/2:@a:@b 2M");
+        try (Lockstep _ = serve("-f raw quorum:1/2:@a:@b")) {
+            succeed("disk move --force --monitor unix:@qmp @new");
+        }
+        succeed("img create --force -f raw quorum:1/2:@a:@b 2M");
+        succeed("io -f raw -c flush quorum:1/2:@a:@b");
+    }
+
+    @Test
+    void another_host_takes_a_quorum_over_only_after_its_snapshot_is_forgotten() throws Exception {
+        succeed("img create -f raw @second 2M");
+        String quorum = "quorum:1/2:nbd+unix:///?socket=@a:nbd+unix:///?socket=@b";
+        Map<String, String> otherHost = Map.of("LOCKSTEP_STATE_DIR", directory + "/other-host");
+        try (Lockstep _ = Lockstep.start(words("nbd -t -e 0 -f raw -k @a @old"));
+                Lockstep _ = Lockstep.start(words("nbd -t -e 0 -f raw -k @b @second"))) {
+            try (Lockstep server = serve("-f raw " + quorum)) {
+                succeed("disk snapshot --monitor unix:@qmp @top");
+                server.kill9();
+            }
+            String[] takeover = words("nbd -t -f raw -k @other " + quorum);
+            String errors = Lockstep.run(otherHost, takeover).errors();
+            assertTrue(errors.contains("has switched to " + directory + "/top on host "), errors);
+
+            Lockstep.run(otherHost, words("disk forget " + quorum)).expectSuccess();
+
+            try (Lockstep server = Lockstep.start(otherHost, takeover)) {
+                io(server, "write 0 4k");
+            }
+        }
     }
 
     @Test
