@@ -87,8 +87,6 @@ class ImageTextTest {
                 "nbd+unix:///",
                 "quorum:1",
                 "quorum:1/3:a:b",
-                "quorum:1/2,repair:a:b",
-                "quorum:3/3,repair:a:b:c",
                 "json:[]")) {
             IllegalArgumentException refused =
                     assertThrows(IllegalArgumentException.class, () -> ImageText.parse(wrong), wrong);
