@@ -431,7 +431,7 @@ class QuorumStateTest {
     }
 
     @Test
-    void a_named_state_rejects_the_former_children_after_all_were_replaced() throws IOException {
+    void a_named_state_leads_to_the_new_children_after_all_were_replaced() throws IOException {
         Files.createDirectory(directory.resolve("d"));
         create("d");
         String options = FIFO + ",state=" + directory.resolve("state");
@@ -446,9 +446,7 @@ class QuorumStateTest {
         }
         write(start(options, "cd"), 0, 2);
 
-        assertTrue(assertThrows(BlockException.class, () -> start(options, "ab"))
-                .getMessage()
-                .contains(image("d").toString()));
+        assertInSync(start(options, "ab"), 2);
 
         assertInSync(start(options, "cd"), 2);
         repair(start(options + ",prefer=" + image("a"), "ab"), "a", 1);

@@ -95,6 +95,10 @@ final class Lineup {
         if (record == null || successions.stream().allMatch(it -> isGiven(record, it.id()))) {
             return children;
         }
+        if (children.stream().anyMatch(it -> isPreferred(it) && !isMember(record, Voter.placeOf(it.source)))) {
+            // The operator returns to the data of a former child.
+            return children;
+        }
         List<FileVersion> files = Arrival.inspectFiles(io, children);
         if (!files.isEmpty() && files.stream().noneMatch(it -> isAmong(it, imagesOf(record)))) {
             // New images have the names of the recorded ones.
@@ -113,6 +117,15 @@ final class Lineup {
             }
         }
         return children;
+    }
+
+    private boolean isPreferred(Voter child) {
+        String name = io.settings.preferred();
+        return name != null && child.isCalled(name);
+    }
+
+    private static boolean isMember(StateRecord record, String place) {
+        return record.children().stream().anyMatch(it -> it.image().place().equals(place));
     }
 
     private static boolean isAmong(FileVersion file, Stream<ChildImage> images) {
@@ -137,9 +150,8 @@ final class Lineup {
         for (int index = 0; index < children.size() && !child.definition().isEmpty(); index++) {
             ChildSource source = children.get(index).source;
             String place = Voter.placeOf(source);
-            boolean isMember =
-                    record.children().stream().anyMatch(it -> it.image().place().equals(place));
-            if (!isMember && child.former().stream().anyMatch(it -> it.place().equals(place))) {
+            if (!isMember(record, place)
+                    && child.former().stream().anyMatch(it -> it.place().equals(place))) {
                 ChildIo.LOG.info("quorum child {} has been replaced by {}", source.name(), image.place());
                 children.set(index, new Voter(source.redefine(child.definition())));
                 return;
