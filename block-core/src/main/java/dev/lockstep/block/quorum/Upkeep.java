@@ -36,6 +36,7 @@ final class Upkeep {
     private static final Duration INTERVAL = Duration.ofSeconds(1);
     private static final Duration REOPEN_INTERVAL = Duration.ofSeconds(10);
     private static final int ROUNDS_PER_SWEEP = 5;
+    private static final int ROUNDS_PER_REPAIR = 60;
 
     /// While clients are active, each sweep writes this many batches of checksums, so that a page collects changes.
     private static final int BATCHES_PER_SWEEP = 4;
@@ -140,11 +141,8 @@ final class Upkeep {
             if (!io.settings.writes()) {
                 return false;
             }
-            if (membership.pollAdmissions()) {
-                for (Voter voter : online) {
-                    long _ = repairer.repairAll(
-                            ledger.query(() -> voter.damaged.within(0, ledger.size())), repairer.usual);
-                }
+            if (membership.pollAdmissions() || rounds % ROUNDS_PER_REPAIR == 0 || isEager) {
+                repairDamage();
             }
             if (System.nanoTime() - pausedUntilNanos >= 0 && resync()) {
                 return true;
@@ -154,6 +152,13 @@ final class Upkeep {
         } catch (BlockException e) {
             ChildIo.LOG.debug("{}: the resync is repeated later", io.description(), e);
             return false;
+        }
+    }
+
+    /// Compares the damaged ranges again. A repair may have failed while its drive did, or no request has tried one.
+    private void repairDamage() throws BlockException {
+        for (Voter voter : ledger.working()) {
+            long _ = repairer.repairAll(ledger.query(() -> voter.damaged.within(0, ledger.size())), repairer.usual);
         }
     }
 
