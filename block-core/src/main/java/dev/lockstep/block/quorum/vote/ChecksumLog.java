@@ -5,6 +5,7 @@ import static dev.lockstep.block.quorum.vote.Comparison.PAGE_BYTES;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.RangeSet.Run;
 import dev.lockstep.block.file.Flusher;
 import java.nio.ByteBuffer;
 import java.util.ArrayList;
@@ -23,11 +24,15 @@ import org.jspecify.annotations.Nullable;
 /// unchecked, so a lost or damaged one does no harm.
 ///
 /// An entry has the number of the start in 24 bits, that of the block in 40, the checksum, and a serial number in 32.
+/// If the highest bit of the block is set, the entry has a count of zeroed blocks in the place of the checksum.
 final class ChecksumLog {
     private static final int ENTRY_BYTES = 16;
     private static final int BLOCK_BITS = 40;
 
-    record Entry(long block, int checksum, int serial) {}
+    private static final long ZEROED = 1L << (BLOCK_BITS - 1);
+
+    /// Consecutive blocks with the same checksum.
+    record Entry(long block, int count, int checksum, int serial) {}
 
     private final ChecksumCopies copies;
     private final Flusher writer = Flusher.retrying(this::writeNewEntries);
@@ -67,6 +72,15 @@ final class ChecksumLog {
             appended = position;
         } finally {
             lock.unlock();
+        }
+    }
+
+    /// Adds blocks that become zero, in memory.
+    ///
+    /// @param start the number of the quorum's start
+    void appendZeroed(long start, Run blocks) {
+        for (long at = blocks.first(); at < blocks.end(); at += Integer.MAX_VALUE) {
+            append(start, ZEROED | at, new int[] {(int) Math.min(Integer.MAX_VALUE, blocks.end() - at)});
         }
     }
 
@@ -117,9 +131,11 @@ final class ChecksumLog {
                     .isEmpty();
             while (isRead && bytes.hasRemaining()) {
                 long block = bytes.getLong() ^ (start << BLOCK_BITS);
-                Entry entry = new Entry(block, bytes.getInt(), bytes.getInt());
+                int value = bytes.getInt();
+                int serial = bytes.getInt();
                 if (block >>> BLOCK_BITS == 0) {
-                    entries.add(entry);
+                    entries.add(
+                            block < ZEROED ? new Entry(block, 1, value, serial) : new Entry(block - ZEROED, value, 0, serial));
                 }
             }
         }

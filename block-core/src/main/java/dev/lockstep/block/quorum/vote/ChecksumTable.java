@@ -46,6 +46,9 @@ public final class ChecksumTable {
     private final ChecksumLog log;
     private final AtomicBoolean hasCorrected = new AtomicBoolean();
 
+    /// The bytes that are unchecked only because of the crash before this start. The set is never modified.
+    private volatile RangeSet validBeforeCrash = new RangeSet();
+
     ChecksumTable(Settings settings, Ledger ledger) {
         this.settings = settings;
         this.ledger = ledger;
@@ -76,12 +79,31 @@ public final class ChecksumTable {
     public void replayLog(StateRecord crashed) {
         RangeSet unsettled = ledger.unsettled(0, ledger.size());
         if (isEnabled() && !unsettled.isEmpty()) {
-            for (ChecksumLog.Entry entry : log.read(StateRecord.starts(crashed.sequence()))) {
-                if (unsettled.intersects(entry.block() * BLOCK_BYTES, (entry.block() + 1) * BLOCK_BYTES)) {
-                    pages.put(entry.block(), new int[] {entry.checksum()});
-                }
+            log.read(StateRecord.starts(crashed.sequence())).forEach(it -> replay(it, unsettled));
+            RangeSet valid = unsettled.without(crashed.extension().unchecked());
+            copies.lostPages().runs().forEach(it -> valid.remove(it.first() * REGION_BYTES, it.end() * REGION_BYTES));
+            validBeforeCrash = valid;
+        }
+    }
+
+    private void replay(ChecksumLog.Entry entry, RangeSet unsettled) {
+        long first = entry.block() * BLOCK_BYTES;
+        long end = first + (long) Math.max(0, entry.count()) * BLOCK_BYTES;
+        for (Run run : unsettled.within(first, end).runs()) {
+            if (entry.checksum() == 0) {
+                pages.zero(run.first() / BLOCK_BYTES, Math.ceilDiv(run.end(), BLOCK_BYTES));
+            } else {
+                pages.put(entry.block(), new int[] {entry.checksum()});
             }
         }
+    }
+
+    /// Whether the stored checksum of an unchecked block may break a tie. One that was never computed is 0, as that
+    /// of zeroes is.
+    boolean breaksTie(int checksum, Run bytes) {
+        return checksum != 0
+                || (validBeforeCrash.intersects(bytes.first(), bytes.end())
+                        && !ledger.unsettled(bytes.first(), bytes.end()).isEmpty());
     }
 
     /// Returns the checksums that a range of whole blocks must have; null if any is unchecked or cannot be read.
@@ -126,6 +148,7 @@ public final class ChecksumTable {
     /// @param start the number of the quorum's start
     void announce(long start, ChecksumUpdate update) {
         update.computed().forEach(it -> log.append(start, it.firstBlock(), it.checksums()));
+        log.appendZeroed(start, update.zeroed());
     }
 
     /// Begins to write the log, beside a flush or a durable write.
@@ -212,6 +235,7 @@ public final class ChecksumTable {
         }
         if (hasOnlineCopy() && !pages.lostPages().isEmpty()) {
             try (var _ = locks.exclusive(0, Long.MAX_VALUE)) {
+                validBeforeCrash = new RangeSet();
                 pages.resetLostPages();
             }
         }

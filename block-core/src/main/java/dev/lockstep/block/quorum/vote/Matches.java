@@ -43,8 +43,7 @@ final class Matches {
             long block = blocks.first() + index;
             Run bytes = new Run(block * BLOCK_BYTES, Math.min(end, (block + 1) * BLOCK_BYTES));
             if (!checked.intersects(bytes.first(), bytes.end())) {
-                // A checksum that was never computed is 0 too.
-                boolean _ = stored[index] != 0 && match(found, index, stored[index], bytes);
+                boolean _ = io.checksums.breaksTie(stored[index], bytes) && match(found, index, stored[index], bytes);
             } else if (!match(found, index, stored[index], bytes)) {
                 for (int[] page :
                         otherPages.computeIfAbsent(block / PAGE_BLOCKS, _ -> io.checksums.pageInAllCopies(block))) {
