@@ -138,6 +138,7 @@ public final class Membership {
         }
         Voter voter = new Voter(source);
         voter.replaces = replaced;
+        voter.former = replaced == null ? List.of() : formerImages(replaced, source);
         changing.acquireUninterruptibly();
         try {
             Arrival arrival = Arrival.open(io, voter, replaced != null).requireOpen();
@@ -194,37 +195,59 @@ public final class Membership {
                 throw io.invalid(
                         "cannot remove %s while it is being replaced; remove the new child first".formatted(voter));
             }
-            takeOut(voter, keepsPlace, () -> {});
+            checkRemovable(voter);
+            if (!voter.isWriteOnly()) {
+                // Its own state file must show that it has left, in case it is named again.
+                retire(voter);
+                store.refresh();
+            }
+            takeOut(voter, keepsPlace);
         } finally {
             changing.release();
         }
     }
 
     /// Makes the new child of a replacement a member, and takes out the old one. The caller closes that.
+    ///
+    /// The former members must store the new ones first. Otherwise a server that has been taken over could reach
+    /// its threshold with the new child, which its successor does not know.
     public void swap(Voter old, Voter next) throws BlockException {
         changing.acquireUninterruptibly();
         try (var _ = io.lockAll()) {
-            List<ChildImage> former = new ArrayList<>(old.former);
-            former.add(new ChildImage(
-                    Voter.placeOf(old.source), old.image.version().withoutTime()));
-            former.removeIf(it -> it.place().equals(Voter.placeOf(next.source)));
-            if (former.size() > FORMER_MAX) {
-                // A start command that was never edited has the first.
-                former.remove(1);
+            checkRemovable(old);
+            try {
+                ledger.mark(() -> old.isLeaving = true);
+                store.storeMarks();
+            } catch (BlockException e) {
+                ledger.mark(() -> old.isLeaving = false);
+                throw e;
             }
-            takeOut(old, false, () -> {
-                next.former = List.copyOf(former);
+            ledger.update(() -> {
+                retire(old);
                 next.replaces = null;
+                ledger.setChildren(
+                        ledger.all().stream().filter(it -> !it.equals(old)).toList());
             });
+            takeOut(old, false);
         } finally {
             changing.release();
         }
     }
 
-    /// @param change is stored in the same record as the removal
-    private void takeOut(Voter voter, boolean keepsPlace, Runnable change) throws BlockException {
-        List<Voter> before = ledger.all();
-        if (!voter.isWriteOnly() && before.size() > 1 && ledger.voters().size() == 1) {
+    /// Returns the images that have had the place which a new child is to take.
+    private static List<ChildImage> formerImages(Voter old, ChildSource next) {
+        List<ChildImage> former = new ArrayList<>(old.former);
+        former.add(new ChildImage(Voter.placeOf(old.source), old.image.version().withoutTime()));
+        former.removeIf(it -> it.place().equals(Voter.placeOf(next)));
+        if (former.size() > FORMER_MAX) {
+            // A start command that was never edited has the first.
+            former.remove(1);
+        }
+        return List.copyOf(former);
+    }
+
+    private void checkRemovable(Voter voter) throws BlockException {
+        if (!voter.isWriteOnly() && ledger.all().size() > 1 && ledger.voters().size() == 1) {
             throw io.invalid("cannot remove %s: the other children are write-only replicas. Check the child's name"
                     .formatted(voter));
         }
@@ -235,21 +258,24 @@ public final class Membership {
                                     + "If it is lost, add `--prefer CHILD` to accept that child's older data")
                             .formatted(voter, unique));
         }
-        if (!voter.isWriteOnly()) {
-            ledger.update(() -> {
-                // Its own state file must show that it has left, in case it is named again.
-                ledger.discardContents(voter);
-                ledger.diverge();
-                if (before.stream().noneMatch(it -> !it.equals(voter) && it.image.isSame(voter.image))) {
-                    ledger.exclude(voter.image);
-                }
-                change.run();
-            });
-            store.refresh();
-        }
+    }
+
+    /// Records that a child misses all further writes, and that none of its data counts.
+    private void retire(Voter voter) {
+        ledger.update(() -> {
+            ledger.discardContents(voter);
+            ledger.diverge();
+            if (ledger.all().stream().noneMatch(it -> !it.equals(voter) && it.image.isSame(voter.image))) {
+                ledger.exclude(voter.image);
+            }
+        });
+    }
+
+    private void takeOut(Voter voter, boolean keepsPlace) {
         forget(voter, io.invalid(voter + " has been removed"));
-        ledger.setChildren(
-                before.stream().filter(it -> keepsPlace || !it.equals(voter)).toList());
+        ledger.setChildren(ledger.all().stream()
+                .filter(it -> keepsPlace || !it.equals(voter))
+                .toList());
         ledger.mark(() -> {});
         store.refresh();
         store.linkServerFile();

@@ -62,7 +62,7 @@ final class Recovery {
                 .filter(it -> name != null && it.voter().isCalled(name))
                 .findFirst()
                 .orElse(null);
-        arrivals.forEach(it -> files.add(it.state()));
+        found.forEach(it -> files.add(it.state()));
         StateCopy named = io.store.named;
         if (named != null) {
             files.add(lineup.contents);
@@ -329,7 +329,7 @@ final class Recovery {
                     ? best.child.copy()
                     : null;
         }
-        if (record.memberCount() > arrivals.size()) {
+        if (record.memberCount() > arrivals.size() || record.children().size() > arrivals.size() + successors.size()) {
             // The children that are left out miss all writes from now on.
             ledger.diverge();
         }

@@ -4,8 +4,8 @@ import static dev.lockstep.block.quorum.state.StateLayout.LOG_BYTES;
 import static dev.lockstep.block.quorum.vote.Comparison.PAGE_BYTES;
 
 import dev.lockstep.block.BlockException;
-import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.RangeSet.Run;
+import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.file.Flusher;
 import java.nio.ByteBuffer;
 import java.util.ArrayList;
@@ -135,7 +135,9 @@ final class ChecksumLog {
                 int serial = bytes.getInt();
                 if (block >>> BLOCK_BITS == 0) {
                     entries.add(
-                            block < ZEROED ? new Entry(block, 1, value, serial) : new Entry(block - ZEROED, value, 0, serial));
+                            block < ZEROED
+                                    ? new Entry(block, 1, value, serial)
+                                    : new Entry(block - ZEROED, value, 0, serial));
                 }
             }
         }

@@ -520,6 +520,7 @@ public final class Ledger {
                 recentWrites(),
                 copyWithinDisk(unsettled),
                 voters.stream()
+                        .filter(it -> !it.isLeaving)
                         .map(it -> new StateRecord.Entry(
                                 it.id,
                                 it.image,
@@ -533,7 +534,9 @@ public final class Ledger {
                                 it.damaged.within(0, size)))
                         .toList(),
                 List.copyOf(excluded),
-                checks.extension(
-                        voters.stream().flatMap(it -> it.succession().stream()).toList())));
+                checks.extension(voters.stream()
+                        .filter(it -> !it.isLeaving)
+                        .flatMap(it -> it.succession().stream())
+                        .toList())));
     }
 }

@@ -53,6 +53,10 @@ public final class Voter extends Participant {
 
     public volatile List<ChildImage> former = List.of();
 
+    /// Whether the record already has the new child of a replacement in this child's place. Until that record is
+    /// stored, this child is still the member.
+    public volatile boolean isLeaving;
+
     /// The copy of the checksums in its state file.
     public final ChecksumCopy checksums = new ChecksumCopy(this, () -> this.copy);
 
@@ -162,7 +166,8 @@ public final class Voter extends Participant {
         Voter old = replaces;
         return old == null && former.isEmpty()
                 ? Optional.empty()
-                : Optional.of(new StateExtension.Succession(id, old == null ? 0 : old.id, former, source.definition()));
+                : Optional.of(new StateExtension.Succession(
+                        id, old == null || old.isLeaving ? 0 : old.id, former, source.definition()));
     }
 
     public static String placeOf(ChildSource source) {
