@@ -296,8 +296,14 @@ final class Recovery {
                         .formatted(ledger.voters()));
     }
 
+    /// Whether a record knows all that another describes. The server's own file describes no more than the children
+    /// had at the time, so it is obsolete once they have all stored a later record.
     private boolean hasSeen(StateRecord record, StateRecord other) {
-        return files.stream().anyMatch(it -> other.equals(it.record()) && record.hasSeen(it));
+        boolean isObsolete = other.equals(lineup.contents.record())
+                && other.quorum().equals(record.quorum())
+                && record.children().stream()
+                        .allMatch(it -> StateRecord.starts(it.stored()) > StateRecord.starts(other.sequence()));
+        return isObsolete || files.stream().anyMatch(it -> other.equals(it.record()) && record.hasSeen(it));
     }
 
     /// Gives each child the entry that resembles it most. Their order decides if nothing else does.
