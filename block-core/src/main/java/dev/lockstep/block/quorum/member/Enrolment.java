@@ -246,7 +246,10 @@ final class Enrolment {
         }
         if (own.inUse()
                 && (hasRunAlone || starts != StateRecord.starts(store.last().sequence()))) {
-            ranges.addAll(Objects.requireNonNullElse(arrival.state().marked(), RangeSet.of(0, ledger.size())));
+            // A start that was killed between its first record and its bitmap has written no data.
+            boolean isFirstRecord = (int) own.sequence() == 1;
+            RangeSet unknown = RangeSet.of(0, isFirstRecord ? 0 : ledger.size());
+            ranges.addAll(Objects.requireNonNullElse(arrival.state().marked(), unknown));
             ranges.addAll(own.unsettled());
         }
         return ranges.within(0, ledger.size());
