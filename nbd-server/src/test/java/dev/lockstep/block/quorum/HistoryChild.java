@@ -1,7 +1,10 @@
 package dev.lockstep.block.quorum;
 
+import static org.awaitility.Awaitility.await;
+
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.drive.SimulatedDrive.Fault;
 import dev.lockstep.block.file.ImageSite;
 import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.Gate;
@@ -19,6 +22,8 @@ import java.nio.ByteBuffer;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.concurrent.atomic.AtomicInteger;
+import java.util.function.Function;
+import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
 /// A child of a [QuorumHistory]: a name, and the storage that is found under it. An export has a real server on a Unix
@@ -33,10 +38,6 @@ final class HistoryChild {
         /// An export of another NBD server, which only its name identifies.
         FOREIGN_EXPORT;
 
-        boolean holdsState() {
-            return this == FILE || this == EXPORT;
-        }
-
         boolean isRemote() {
             return this == EXPORT || this == FOREIGN_EXPORT;
         }
@@ -50,6 +51,7 @@ final class HistoryChild {
 
     private final Path stem;
     private final Duration reconnectDelay;
+    private final Supplier<Duration> writerTimeout;
     private final AtomicInteger openings = new AtomicInteger();
     private volatile Path path;
     private volatile boolean isReachable;
@@ -57,19 +59,31 @@ final class HistoryChild {
     private int renames;
     private @Nullable NbdServer server;
 
+    /// Creates a detached child.
+    ///
     /// @param reconnectDelay zero if the client does not reconnect by itself
-    HistoryChild(Kind kind, Path path, HistoryStorage storage, Duration reconnectDelay) throws IOException {
+    HistoryChild(
+            Kind kind, Path path, HistoryStorage storage, Duration reconnectDelay, Supplier<Duration> writerTimeout) {
         this.kind = kind;
         this.path = path;
         this.storage = storage;
         this.reconnectDelay = reconnectDelay;
         stem = path;
         ownPath = path;
-        attach();
+        this.writerTimeout = writerTimeout;
+    }
+
+    /// Returns a detached child with the same name and storage, as another host sees a local one.
+    HistoryChild detachedTwin() {
+        var twin = new HistoryChild(kind, stem, storage, reconnectDelay, writerTimeout);
+        twin.path = path;
+        twin.ownPath = ownPath;
+        twin.renames = renames;
+        return twin;
     }
 
     private ImageSite site() {
-        return new HistorySite(toString(), () -> isReachable ? storage : null);
+        return new HistorySite(toString(), () -> isReachable ? storage : null, writerTimeout);
     }
 
     boolean isReachable() {
@@ -96,6 +110,14 @@ final class HistoryChild {
         storage.drive.reset();
     }
 
+    /// Lets the requests to a drive that hangs complete.
+    void endHang() {
+        if (storage.drive.fault() == Fault.HUNG) {
+            storage.drive.set(Fault.NONE);
+            await().pollInterval(Duration.ofMillis(5)).until(() -> storage.drive.requestsInFlight() == 0);
+        }
+    }
+
     /// Gives a detached child another path or address.
     void rename() {
         path = Path.of(stem + "-" + ++renames);
@@ -119,9 +141,15 @@ final class HistoryChild {
         return new NbdUri(new Address.Unix(path), "");
     }
 
+    String definition() {
+        return stem.toString();
+    }
+
     /// Returns the source for one start of the quorum.
-    ChildSource source() {
-        return new Source();
+    ///
+    /// @param defined returns the child with a [#definition]
+    ChildSource source(HistoryScheduler scheduler, Function<String, HistoryChild> defined) {
+        return new Source(scheduler, defined);
     }
 
     @Override
@@ -130,7 +158,34 @@ final class HistoryChild {
     }
 
     private final class Source implements ChildSource {
+        private final HistoryScheduler scheduler;
+        private final Function<String, HistoryChild> defined;
         private volatile @Nullable RemoteDevice client;
+
+        Source(HistoryScheduler scheduler, Function<String, HistoryChild> defined) {
+            this.scheduler = scheduler;
+            this.defined = defined;
+        }
+
+        @Override
+        public boolean hasLastingName() {
+            return true;
+        }
+
+        @Override
+        public String definition() {
+            return HistoryChild.this.definition();
+        }
+
+        @Override
+        public ChildSource redefine(String definition) {
+            return sibling(definition);
+        }
+
+        @Override
+        public ChildSource sibling(String definition) {
+            return defined.apply(definition).source(scheduler, defined);
+        }
 
         @Override
         public String name() {
@@ -144,7 +199,8 @@ final class HistoryChild {
 
         @Override
         public @Nullable ImageSite site() {
-            return kind.isRemote() ? ChildSource.super.site() : HistoryChild.this.site();
+            ImageSite site = kind.isRemote() ? ChildSource.super.site() : HistoryChild.this.site();
+            return site == null ? null : scheduler.schedule(site);
         }
 
         @Override
@@ -154,7 +210,8 @@ final class HistoryChild {
             if (planted != null) {
                 throw new BlockException(BlockException.Kind.INVALID, planted);
             }
-            return new OpenChild(HistoryChild.this + "#" + openings.incrementAndGet(), new Gate(connect()));
+            return new OpenChild(
+                    HistoryChild.this + "#" + openings.incrementAndGet(), new Gate(scheduler.schedule(connect())));
         }
 
         private BlockDevice connect() throws BlockException {

@@ -9,6 +9,7 @@ import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.drive.SimulatedDrive;
+import dev.lockstep.block.drive.SimulatedDrive.Fault;
 import dev.lockstep.block.drive.SimulatedFile;
 import dev.lockstep.block.graph.Resizable;
 import java.nio.ByteBuffer;
@@ -17,42 +18,51 @@ import java.util.List;
 import java.util.Random;
 import java.util.Set;
 import java.util.concurrent.atomic.AtomicLong;
+import org.jspecify.annotations.Nullable;
 
 /// An image and its state file on a simulated drive, with the image's identity and modification time. A power cut
 /// can undo an unflushed growth, and a time that was not synced. Thread-safe.
 final class HistoryStorage {
-    private static final int STATE_BYTES = 1 << 20;
     private static final AtomicLong CLOCK = new AtomicLong();
 
     /// A snapshot of the drive's host.
-    record Snapshot(SimulatedFile image, SimulatedFile state, boolean hasState, long identity, long modified) {}
+    record Snapshot(SimulatedFile image, HistoryStateFile state, long identity, long modified) {}
 
     final SimulatedDrive drive;
     final boolean isDevice;
     final AtomicLong bytesRead = new AtomicLong();
     final AtomicLong changes = new AtomicLong();
     volatile SimulatedFile image;
-    volatile SimulatedFile state;
-    volatile boolean hasState;
+    volatile HistoryStateFile state;
     volatile long identity = CLOCK.incrementAndGet();
     volatile long modified = CLOCK.incrementAndGet();
 
+    /// The snapshot to which the host can be rolled back.
+    @Nullable
+    Snapshot kept;
+
     private volatile long syncedModified = modified;
     private volatile long flushedBytes;
+    private volatile boolean returnsZeroes;
 
-    /// @param requestsLeft how many changes and flushes all drives accept before the quorum's process counts as killed
-    HistoryStorage(String name, long bytes, boolean isAllocated, boolean isDevice, AtomicLong requestsLeft) {
-        this.isDevice = isDevice;
-        drive = new SimulatedDrive(name, requestsLeft);
+    /// @param host null for a file; for a block device, the host whose state directory has its state file
+    HistoryStorage(SimulatedDrive drive, long bytes, boolean isAllocated, @Nullable HistoryHost host) {
+        this.drive = drive;
+        isDevice = host != null;
         drive.limitHangs(Duration.ofSeconds(2));
         image = isAllocated || isDevice ? drive.preallocatedFile(bytes) : drive.sparseFile(bytes);
-        state = drive.preallocatedFile(STATE_BYTES);
+        state = new HistoryStateFile(host == null ? drive : host.drive);
         flushedBytes = bytes;
+    }
+
+    void setReturnsZeroes(boolean value) {
+        returnsZeroes = value;
+        state.returnsZeroes = value && !isDevice;
     }
 
     /// Returns the version of a sector, whatever the drive's condition.
     int versionAt(long offset) {
-        return ExpectedDisk.versionOf(ByteBuffer.wrap(image.peek(offset, SECTOR_BYTES)));
+        return ExpectedDisk.versionOf(ByteBuffer.wrap(image.peek(offset, SECTOR_BYTES)), 0);
     }
 
     void syncTime() throws BlockException {
@@ -72,13 +82,12 @@ final class HistoryStorage {
     }
 
     Snapshot snapshot() {
-        return new Snapshot(image.copy(), state.copy(), hasState, identity, modified);
+        return new Snapshot(image.copy(), state.copy(), identity, modified);
     }
 
     void restore(Snapshot snapshot) {
         image = snapshot.image.copy();
         state = snapshot.state.copy();
-        hasState = snapshot.hasState;
         identity = snapshot.identity;
         modified = snapshot.modified;
         syncedModified = modified;
@@ -96,8 +105,8 @@ final class HistoryStorage {
         drive.cutPower(random);
         modified = random.nextBoolean() ? modified : syncedModified;
         if (random.nextBoolean() && flushedBytes < image.size()) {
-            SimulatedDrive.Fault fault = drive.fault();
-            drive.set(SimulatedDrive.Fault.NONE);
+            Fault fault = drive.fault();
+            drive.set(Fault.NONE);
             image.resize(flushedBytes);
             drive.set(fault);
         }
@@ -143,7 +152,19 @@ final class HistoryStorage {
         @Override
         public void read(long offset, ByteBuffer target) throws BlockException {
             bytesRead.addAndGet(target.remaining());
-            file.read(offset, target);
+            if (returnsZeroes) {
+                target.put(new byte[target.remaining()]);
+            } else {
+                file.read(offset, target);
+            }
+        }
+
+        @Override
+        public boolean readNow(long offset, ByteBuffer target) throws BlockException {
+            if (drive.fault() != Fault.HUNG) {
+                read(offset, target);
+            }
+            return !target.hasRemaining();
         }
 
         @Override

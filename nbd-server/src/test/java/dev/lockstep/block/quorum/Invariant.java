@@ -16,6 +16,10 @@ enum Invariant {
     ADVICE,
     /// When the fault has ended, every child returns to `in-sync`.
     RECOVERY,
+    /// After that, each block has its checksum in every copy of the table.
+    CHECKSUMS,
+    /// A server that has been taken over acknowledges no new write.
+    FENCING,
     /// A clean restart reads a bounded amount of each child, and writes no data.
     COST;
 

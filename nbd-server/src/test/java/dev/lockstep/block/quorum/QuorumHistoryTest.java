@@ -22,8 +22,7 @@ import org.junit.jupiter.api.io.TempDir;
 /// `-Dlockstep.quorumHistories=1` to the seed of a failed history to repeat it.
 ///
 /// Each move declares whether it permits a failed request, a refused start, `--force` or `--prefer`. Any other fails
-/// the
-/// history as a false alarm. Two controls plant a refusal and a loss, and each must break its own [Invariant].
+/// the history as a false alarm. Two controls plant a refusal and a loss, and each must break its own [Invariant].
 class QuorumHistoryTest {
     private static final int CONTROL_HISTORIES_MAX = 100;
 
@@ -37,7 +36,7 @@ class QuorumHistoryTest {
 
     @Test
     void no_acknowledged_write_is_lost() throws IOException {
-        runAll(Rounds.of("lockstep.quorumHistories", Rounds.isSoak() ? 300 : 11), Variant.USUAL);
+        runAll(Rounds.of("lockstep.quorumHistories", Rounds.isSoak() ? 300 : 13), Variant.USUAL);
     }
 
     @Test
