@@ -1,7 +1,9 @@
 package dev.lockstep.nbd.client;
 
 import static java.util.Objects.requireNonNull;
+import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
@@ -75,6 +77,21 @@ class RemoteSiteTest {
             assertTrue(text.contains("a text of 65535 bytes"), text);
             String size = assertThrows(BlockException.class, site::readState).getMessage();
             assertTrue(size.contains("a file of 4294967295 bytes"), size);
+        }
+    }
+
+    @Test
+    void the_lease_ends_before_a_silent_server_can_admit_another_writer() throws IOException {
+        byte[] claimed = {};
+        byte[] opened = {0, 0, 0, 1, 0, 0, 1, 0};
+        byte[] heartbeat = {0};
+        try (FakeServer server = replying(claimed, opened, heartbeat);
+                RemoteDevice device = RemoteDevice.open(server.options().withHeaders(HeaderStyle.SIMPLE))) {
+            ImageSite site = requireNonNull(device.site());
+            var lease = (ImageSite.Lease) site.openState(256);
+            await().pollInterval(Duration.ofMillis(5)).until(lease::isHeld);
+            assertFalse(await().pollDelay(site.writerTimeout()).until(lease::isHeld, _ -> true));
+            assertNull(device.disconnection());
         }
     }
 

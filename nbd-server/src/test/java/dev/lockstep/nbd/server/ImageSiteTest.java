@@ -18,6 +18,7 @@ import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.ImageSite;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.memory.NullDevice;
 import dev.lockstep.block.quorum.state.LocalSite;
 import dev.lockstep.block.quorum.state.StateLayout;
 import dev.lockstep.nbd.Address;
@@ -41,6 +42,7 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.List;
 import java.util.Random;
 import java.util.concurrent.FutureTask;
@@ -50,6 +52,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.EnumSource;
+import org.junit.jupiter.params.provider.ValueSource;
 
 /// The extension that keeps a quorum's state beside an exported image, between the real client and server.
 @SuppressWarnings("NullAway.Init")
@@ -190,6 +193,15 @@ class ImageSiteTest {
             assertEquals(NbdProtocol.EINVAL, error(client, SiteCommand.READ, 0, 1 << 30));
             assertEquals(NbdProtocol.EINVAL, error(client, SiteCommand.READ, 1L << 32, 512));
             assertEquals(NbdProtocol.EINVAL, error(client, SiteCommand.WRITE, 0, 0));
+            assertEquals(NbdProtocol.EINVAL, error(client, SiteCommand.READ_CHECKSUMS, 0, 0));
+            assertEquals(NbdProtocol.EINVAL, error(client, SiteCommand.READ_CHECKSUMS, 0, 1 << 30));
+            assertEquals(NbdProtocol.EINVAL, error(client, SiteCommand.READ_CHECKSUMS, 1L << 32, 512), "not open");
+            for (SiteCommand command : List.of(SiteCommand.WRITE_CHECKSUMS, SiteCommand.ZERO_CHECKSUMS)) {
+                for (int length : List.of(0, 7, 8, SiteCommand.PAYLOAD_BYTES_MAX + 1)) {
+                    client.request(command.code(), 1, 1L << 32, length).send(ByteBuffer.allocate(length));
+                    assertEquals(NbdProtocol.EINVAL, client.simpleReply().error());
+                }
+            }
         }
         assertFalse(Files.exists(state));
     }
@@ -222,6 +234,78 @@ class ImageSiteTest {
         }
         assertThrows(BlockException.class, site::readState);
         assertWorks(client);
+    }
+
+    private static byte[] read(BlockDevice device, long offset, int length) throws BlockException {
+        ByteBuffer bytes = ByteBuffer.allocate(length);
+        device.read(offset, bytes);
+        return bytes.array();
+    }
+
+    @ParameterizedTest
+    @EnumSource
+    void the_checksums_make_a_round_trip(HeaderStyle style) throws IOException {
+        RemoteDevice client = connect(options(export).withHeaders(style));
+        BlockDevice file = create(client);
+        BlockDevice checksums = site(client).checksumsOf(file);
+        assertArrayEquals(new byte[BYTES], read(checksums, 512, BYTES));
+        byte[] bytes = new byte[BYTES];
+        new Random(1).nextBytes(bytes);
+        checksums.write(512, ByteBuffer.wrap(bytes), WriteFlag.NONE);
+        checksums.zero(1024, 8192, WriteFlag.UNMAP);
+        checksums.zero(1 << 20, 1L << 40, WriteFlag.UNMAP);
+        checksums.flush();
+        Arrays.fill(bytes, 512, 512 + 8192, (byte) 0);
+        assertArrayEquals(Arrays.copyOf(bytes, BYTES + 512), read(checksums, 512, BYTES + 512));
+        assertEquals(StateLayout.FILE_BYTES_MAX + 512 + BYTES, Files.size(state));
+        assertArrayEquals(MAGIC, read(file, 0, MAGIC.length));
+        file.close();
+        assertThrows(BlockException.class, () -> read(checksums, 0, 512));
+    }
+
+    @ParameterizedTest
+    @ValueSource(longs = {2 << 20, 8L << 40})
+    void the_checksums_end_with_the_page_for_the_end_of_the_export(long diskBytes) throws IOException {
+        server.close();
+        Export sized = new Export("sized", new NullDevice(diskBytes, Duration.ZERO, false));
+        server = NbdServer.start(Exports.withSites(_ -> local, sized));
+        server.listen(Address.loopback());
+        RemoteDevice client = connect(options(sized));
+        BlockDevice checksums = site(client).checksumsOf(create(client));
+        long last = StateLayout.checksumBytes(diskBytes) - 512;
+        byte[] sector = Arrays.copyOf(MAGIC, 512);
+        checksums.write(last, ByteBuffer.wrap(sector), WriteFlag.NONE);
+        assertThrows(BlockException.class, () -> checksums.write(last, ByteBuffer.allocate(513), WriteFlag.NONE));
+        assertEquals(StateLayout.FILE_BYTES_MAX + last + 512, Files.size(state));
+        assertArrayEquals(sector, read(checksums, last, 512));
+        checksums.zero(last, 512, WriteFlag.UNMAP);
+        assertArrayEquals(new byte[512], read(checksums, last, 512));
+    }
+
+    @Test
+    void only_the_writer_changes_the_checksums() throws IOException {
+        RemoteDevice writer = connect(options(export));
+        BlockDevice written = site(writer).checksumsOf(create(writer));
+        written.write(0, ByteBuffer.wrap(Arrays.copyOf(MAGIC, 512)), WriteFlag.NONE);
+        for (Export chosen : List.of(export, readOnly)) {
+            ImageSite site = site(connect(options(chosen)));
+            BlockDevice reader = site.checksumsOf(requireNonNull(site.readState()));
+            assertThrows(BlockException.class, () -> reader.write(0, ByteBuffer.allocate(512), WriteFlag.NONE));
+            assertThrows(BlockException.class, () -> reader.write(4096, ByteBuffer.allocate(512), WriteFlag.NONE));
+            assertThrows(BlockException.class, () -> reader.zero(0, 512, WriteFlag.UNMAP));
+            assertArrayEquals(MAGIC, read(reader, 0, MAGIC.length));
+        }
+        assertThrows(BlockException.class, () -> written.zero(0, -1, WriteFlag.UNMAP));
+        assertThrows(BlockException.class, () -> written.zero(512, Long.MAX_VALUE, WriteFlag.UNMAP));
+        assertEquals(StateLayout.FILE_BYTES_MAX + 512, Files.size(state));
+        assertWorks(writer);
+    }
+
+    @Test
+    void the_heartbeats_renew_the_lease() throws IOException {
+        var lease = (ImageSite.Lease) create(connect(options(export)));
+        await().until(lease::isHeld);
+        await().pollDelay(local.writerTimeout()).until(lease::isHeld);
     }
 
     @Test
