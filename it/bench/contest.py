@@ -41,16 +41,22 @@ def builds(launcher, options):
     return {OURS: launcher, EARLIER: options.earlier or subprocess.check_output([RIGS / "released"], text=True).strip()}
 
 
+def drop_from_cache(path):
+    """Writes back a file, and removes it from the page cache."""
+    with open(path, "rb", buffering=0) as file:
+        os.fsync(file.fileno())
+        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
+
 def cache_in_pages(path, evict=False):
     """Reads what is not cached of a file into single pages, after evicting all of it if `evict` is set.
 
     On ext4, a small write into a large folio takes several times as long. The folios' sizes depend on how a file was written or read,
     and on what the host has reclaimed, so they would differ between the contenders.
     """
+    if evict:
+        drop_from_cache(path)
     with open(path, "rb", buffering=0) as file:
-        if evict:
-            os.fsync(file.fileno())
-            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
         os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_RANDOM)
         while file.read(4 << 20):
             pass

@@ -59,6 +59,12 @@ def wait_for(what, condition, seconds=300):
     sys.exit(f"timed out waiting for {what}")
 
 
+def await_checksums(launcher, monitor):
+    """Waits until a quorum has computed its checksums, unless it keeps none."""
+    command = [launcher, "quorum", "status", "--monitor", f"unix:{monitor}"]
+    wait_for("the checksums", lambda: "% computed" not in subprocess.check_output(command, text=True))
+
+
 def sync_seconds(directory):
     """Returns the mean time of a synchronous write of 4 KiB to the drive."""
     with tempfile.TemporaryFile(dir=directory) as file:
