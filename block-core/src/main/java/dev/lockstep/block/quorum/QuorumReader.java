@@ -106,19 +106,18 @@ final class QuorumReader {
         int length = target.limit();
         long changes = ledger.changes();
         List<Voter> plain;
-        int[] expected;
         io.requests.increment();
         try (RangeLock.@Nullable Hold hold = io.locks.tryShared(offset, length)) {
             if (hold == null) {
                 return false;
             }
             plain = ledger.plainVoters(offset, offset + length);
-            expected = io.checksums.expected(offset, length, false);
         }
+        // Even these reads can hang. They hold no lock, so that the read which has a time-out can replace them.
+        int[] expected = io.checksums.expected(offset, length, false);
         if (plain.isEmpty() || (expected == null && io.checksums.isEnabled())) {
             return false;
         }
-        // Even these reads can hang. They hold no lock, so that the read which has a time-out can replace them.
         List<Voter> sources = singleSources(plain, expected, offset, length);
         boolean isRead = sources.isEmpty()
                 ? agreeNow(electorate(plain), offset, target)

@@ -40,6 +40,16 @@ public record ChecksumArea(Gate file) implements BlockDevice {
     }
 
     @Override
+    public boolean readNow(long offset, ByteBuffer target) throws BlockException {
+        long stored = stored(offset, target.remaining());
+        if (stored == 0) {
+            target.put(new byte[target.remaining()]);
+            return true;
+        }
+        return stored == target.remaining() && file.readNow(CHECKSUMS_AT + offset, target);
+    }
+
+    @Override
     public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
         if (stored(offset, source.remaining()) < source.remaining()) {
             file.grow(CHECKSUMS_AT + offset + source.remaining());

@@ -105,9 +105,23 @@ record ChecksumCopies(Settings settings, Ledger ledger) {
     /// Returns a page of a copy, or null if it cannot be read. The copy is then stale there.
     int @Nullable [] read(ChecksumCopy copy, long page) {
         ByteBuffer bytes = read(copy, page, 1);
-        if (bytes == null) {
+        return bytes == null ? null : decode(bytes);
+    }
+
+    /// Returns a page of a copy, or null if that would block.
+    int @Nullable [] readNow(ChecksumCopy copy, long page) {
+        ByteBuffer bytes = ChildIo.BUFFERS.take(PAGE_BYTES);
+        try {
+            return copy.requireArea().readNow(offsetOf(page), bytes.duplicate()) ? decode(bytes.duplicate()) : null;
+        } catch (BlockException _) {
+            // The blocking read reports the failure.
             return null;
+        } finally {
+            ChildIo.BUFFERS.release(bytes);
         }
+    }
+
+    private static int[] decode(ByteBuffer bytes) {
         int[] checksums = new int[PAGE_BLOCKS];
         bytes.order(ByteOrder.LITTLE_ENDIAN).asIntBuffer().get(checksums);
         return checksums;

@@ -25,6 +25,12 @@ final class ChecksumPages {
     /// The most pages that are written before a flush.
     private static final int BATCH_PAGES = 256;
 
+    /// Of the pages that the kernel has cached, only one in this many enters our cache. Scattered reads would otherwise
+    /// replace a page each, and the garbage collector would copy them all.
+    private static final int QUICK_LOADS_PER_CACHED_PAGE = 16;
+
+    private static final int[] ZERO_PAGE = new int[PAGE_BLOCKS];
+
     /// The memory that the pending changes of all quorums in this process take, in bytes.
     private static final AtomicLong PENDING_BYTES = new AtomicLong();
 
@@ -40,6 +46,9 @@ final class ChecksumPages {
 
     /// The changes that are being written. A copy may have any part of them.
     private ChecksumChanges writing = new ChecksumChanges();
+
+    /// Counts the pages that were read without waiting for a drive.
+    private int quickLoads;
 
     /// Counts the times that `writing` was dropped. A page that was read before that may lack those changes.
     private long batches;
@@ -83,10 +92,10 @@ final class ChecksumPages {
             long number = (firstBlock + done) / PAGE_BLOCKS;
             int index = (int) ((firstBlock + done) % PAGE_BLOCKS);
             int[] page = cache.get(cacheKey, number);
-            if (page == null && (!mayBlock || (page = load(number)) == null)) {
+            if (page == null && (page = load(number, mayBlock)) == null) {
                 return null;
             }
-            // The caller's range lock keeps these entries from changing, even if the page leaves the cache.
+            // Only a write to these blocks changes their entries, even if the page leaves the cache.
             int length = Math.min(count - done, PAGE_BLOCKS - index);
             System.arraycopy(page, index, checksums, done, length);
             done += length;
@@ -94,11 +103,11 @@ final class ChecksumPages {
         return checksums;
     }
 
-    /// Returns the present version of a page, and caches it.
-    private int @Nullable [] load(long number) {
+    /// Returns the present version of a page, and may cache it.
+    private int @Nullable [] load(long number, boolean mayBlock) {
         while (true) {
             long before = locked(() -> batches);
-            int[] stored = locked(() -> isZeroed(number)) ? new int[PAGE_BLOCKS] : readAnyCopy(number);
+            int[] stored = locked(() -> isZeroed(number)) ? new int[PAGE_BLOCKS] : readAnyCopy(number, mayBlock);
             if (stored == null) {
                 return null;
             }
@@ -106,7 +115,9 @@ final class ChecksumPages {
             try {
                 if (batches == before) {
                     applyChanges(number, stored);
-                    cache.put(cacheKey, number, stored);
+                    if (mayBlock || ++quickLoads % QUICK_LOADS_PER_CACHED_PAGE == 0) {
+                        cache.put(cacheKey, number, stored);
+                    }
                     return stored;
                 }
             } finally {
@@ -125,11 +136,13 @@ final class ChecksumPages {
     }
 
     /// A drive that returns only zeroes would vouch for its own data, so a page of zeroes needs a second copy.
-    private int @Nullable [] readAnyCopy(long number) {
+    private int @Nullable [] readAnyCopy(long number, boolean mayBlock) {
         int[] zeroes = null;
         for (ChecksumCopy copy : copies.holders(number)) {
-            int[] page = copies.read(copy, number);
-            if (page != null && (zeroes != null || Arrays.stream(page).anyMatch(it -> it != 0))) {
+            int[] page = mayBlock ? copies.read(copy, number) : copies.readNow(copy, number);
+            if (page == null && !mayBlock) {
+                return null;
+            } else if (page != null && (zeroes != null || !Arrays.equals(page, ZERO_PAGE))) {
                 return page;
             }
             zeroes = page == null ? zeroes : page;
@@ -240,7 +253,7 @@ final class ChecksumPages {
             return locked(cached::clone);
         }
         // Loading it would displace a page that reads need.
-        int[] stored = locked(() -> isZeroed(number)) ? new int[PAGE_BLOCKS] : readAnyCopy(number);
+        int[] stored = locked(() -> isZeroed(number)) ? new int[PAGE_BLOCKS] : readAnyCopy(number, true);
         if (stored == null) {
             ledger.checks.uncheck(RangeSet.of(number * REGION_BYTES, (number + 1) * REGION_BYTES));
         }

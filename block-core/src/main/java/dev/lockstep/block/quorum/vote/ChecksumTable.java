@@ -108,7 +108,8 @@ public final class ChecksumTable {
 
     /// Returns the checksums that a range of whole blocks must have; null if any is unchecked or cannot be read.
     ///
-    /// @param mayBlock false to return null too unless they are in memory
+    /// @param mayBlock false to return null too unless they are in memory or in the page cache. The caller then
+    ///     needs no lock, and a concurrent write leaves each block with its old or its new checksum.
     public int @Nullable [] expected(long offset, int length, boolean mayBlock) {
         if (!ledger.checks.isChecked(offset, offset + length)) {
             return null;
