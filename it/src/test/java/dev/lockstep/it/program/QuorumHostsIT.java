@@ -3,7 +3,6 @@ package dev.lockstep.it.program;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertNotEquals;
-import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.it.Lockstep;
@@ -50,6 +49,7 @@ class QuorumHostsIT {
 
             a.cut(11);
             follow(steps.get(2));
+            run("bravo", "lockstep io -f raw -c 'write -P 8 1M 1M' " + DISK).expectSuccess();
             a.restoreLinks();
             assertNotEquals(
                     0,
@@ -58,7 +58,12 @@ class QuorumHostsIT {
             await().atMost(Lockstep.RUN_LIMIT).untilAsserted(() -> {
                 String status = run("alpha", "lockstep quorum status --monitor unix:qmp.sock")
                         .output();
-                assertTrue(status.contains("second-writer, second-writer"), status);
+                assertEquals(
+                        3,
+                        status.lines()
+                                .filter(it -> it.contains("rule second-writer"))
+                                .count(),
+                        status);
             });
             a.kill("quorum:2/3");
 
