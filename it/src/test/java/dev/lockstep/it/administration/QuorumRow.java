@@ -36,10 +36,11 @@ final class QuorumRow extends Row {
         start();
     }
 
+    /// The previous release, which an upgrade begins with, fills a blank child only with `repair`.
     @Override
     void start() {
         export().start("nbd %s %s".formatted(export().nbdOptions(), export().image()));
-        server().start("nbd %s --monitor %s quorum:2/3:%s:%s:nbd://%s"
+        server().start("nbd %s --monitor %s quorum:2/3,repair:%s:%s:nbd://%s"
                 .formatted(
                         server().nbdOptions(), server().unixMonitor(), server().image(), second(), export().listen()));
     }
