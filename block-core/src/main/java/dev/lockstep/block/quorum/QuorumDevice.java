@@ -127,7 +127,9 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
     private void reportBad(
             Voter child, FaultListener.Operation operation, @Nullable String error, long offset, long length) {
         var kind = QuorumEvent.Operation.valueOf(operation.name());
-        listener.accept(new QuorumEvent.ReportBad(kind, error, child.child().node(), offset, length));
+        RangeSet.Run range = reader.reportedRange(offset, length);
+        listener.accept(new QuorumEvent.ReportBad(
+                kind, error, child.child().node(), range.first(), range.end() - range.first()));
     }
 
     private void startUpkeep() {

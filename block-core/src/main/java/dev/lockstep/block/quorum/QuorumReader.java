@@ -47,6 +47,10 @@ final class QuorumReader {
     private final Ledger ledger;
     private final ReadPattern pattern;
     private final Comparison.Policy policy;
+
+    /// The range that the client has asked for, while its thread reads the whole blocks around it.
+    private final ScopedValue<Run> requested = ScopedValue.newInstance();
+
     private volatile long nextProbeNanos = System.nanoTime();
 
     QuorumReader(ChildIo io, Membership membership, ReadPattern pattern, Comparison.Policy policy) {
@@ -68,7 +72,8 @@ final class QuorumReader {
         } else {
             ByteBuffer whole = ChildIo.BUFFERS.take((int) (end - blocks.first()));
             try {
-                isDone = read.run(blocks.first(), whole.slice());
+                isDone = ScopedValue.where(requested, new Run(offset, offset + length))
+                        .call(() -> read.run(blocks.first(), whole.slice()));
                 target.put(target.position(), whole, (int) (offset - blocks.first()), isDone ? length : 0);
             } finally {
                 ChildIo.BUFFERS.release(whole);
@@ -76,6 +81,14 @@ final class QuorumReader {
         }
         target.position(isDone ? target.limit() : target.position());
         return isDone;
+    }
+
+    /// Returns the range of a fault as QEMU reports it, which lies within the current thread's request.
+    Run reportedRange(long offset, long length) {
+        Run request = requested.orElse(new Run(offset, offset + length));
+        long first = Math.max(offset, request.first());
+        long end = Math.min(offset + length, request.end());
+        return first < end ? new Run(first, end) : new Run(offset, offset + length);
     }
 
     /// Returns the children of which any one may answer a read, in the order in which they are asked.

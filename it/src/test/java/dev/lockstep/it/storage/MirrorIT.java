@@ -1,18 +1,24 @@
 package dev.lockstep.it.storage;
 
+import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.block.SoakOnly;
 import dev.lockstep.it.Lockstep;
+import dev.lockstep.it.Monitor;
 import dev.lockstep.it.PeerServer;
 import dev.lockstep.it.Releases;
+import dev.lockstep.it.Rot;
 import dev.lockstep.it.Tool;
+import dev.lockstep.nbd.client.RemoteDevice;
 import java.io.IOException;
+import java.nio.ByteBuffer;
 import java.nio.file.Path;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
+import tools.jackson.databind.JsonNode;
 
 /// A mirror with default options returns the right data if either copy rots, repairs the copy, and counts that.
 @NeedsRoot
@@ -101,6 +107,29 @@ class MirrorIT extends QuorumServers {
         assertEquals(0, plain.terminate());
         Lockstep _ = serve("mirror", "quorum:1/2:@a:@b");
         assertRepairsRot("mirror", first, second);
+    }
+
+    @Test
+    @SoakOnly
+    void an_event_has_the_sectors_of_the_request_as_in_qemu() throws IOException {
+        Path second = file("b");
+        Lockstep _ = serve("mirror", "quorum:1/2,read-pattern=quorum:%s:@b".formatted(file("a")));
+        write("mirror", 0);
+        Rot.flip(second, 10 * 512);
+        try (Monitor monitor = new Monitor("unix:" + directory.resolve("mirror.qmp"));
+                RemoteDevice disk = connect("mirror")) {
+            disk.read(10 * 512, ByteBuffer.allocate(512));
+            await().atMost(Lockstep.RUN_LIMIT).until(() -> {
+                monitor.execute("query-quorum", "{}");
+                return monitor.sawEvent("QUORUM_REPORT_BAD");
+            });
+            JsonNode event = monitor.events().stream()
+                    .filter(it -> it.path("event").asString().equals("QUORUM_REPORT_BAD"))
+                    .findFirst()
+                    .orElseThrow();
+            assertEquals(10, event.at("/data/sector-num").asLong(), event::toString);
+            assertEquals(1, event.at("/data/sectors-count").asLong(), event::toString);
+        }
     }
 
     private void export(String server, String command) {
