@@ -21,6 +21,7 @@ import dev.lockstep.block.quorum.state.StateRecord;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.file.Files;
+import java.nio.file.Path;
 import java.nio.file.attribute.FileTime;
 import java.util.Arrays;
 import java.util.List;
@@ -180,6 +181,20 @@ class ChecksumTest extends AdmissionFixture {
         assertEquals(1, read(MIDDLE));
         assertEquals(0, quorum.verify(true, null, (_, _) -> {}));
         children.forEach(it -> assertArrayEquals(page, it.state.peek(PAGES_AT, 4096)));
+    }
+
+    @Test
+    void a_state_file_that_is_deleted_in_use_gets_its_checksums_and_its_links_again() throws IOException {
+        startAndWrite(ONE, EXPORT, EXPORT);
+        finishUpkeep();
+        Files.delete(Path.of(quorum.stateFiles().getFirst()));
+        finishUpkeep();
+        finishUpkeep();
+        stop();
+        rot(0, MIDDLE);
+        start(ONE);
+
+        assertEquals(1, read(MIDDLE));
     }
 
     @Test

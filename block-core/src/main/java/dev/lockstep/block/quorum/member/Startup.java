@@ -152,7 +152,10 @@ record Startup(ChildIo io, Enrolment enrolment, Lineup lineup) {
 
     /// Whether a child is a version of the preferred child's disk. Any other is judged as usual.
     private static boolean isRival(Candidate child) {
-        return child.evidence().link() != Link.NONE || child.arrival().isDescribedByItsState();
+        boolean isRetired = child.evidence().history() == Admission.History.RETIRED;
+        return child.evidence().link() != Link.NONE
+                || isRetired
+                || child.arrival().isDescribedByItsState();
     }
 
     /// Whether some child would be current somewhere.

@@ -155,6 +155,15 @@ public final class StateCopy extends Participant {
         checksums = new Gate(site.checksumsOf(locked));
     }
 
+    /// Whether the open file begins with a record. One that was deleted and created again has none, and no checksums.
+    public boolean hasRecord() {
+        try {
+            return StateLayout.read(requireNonNull(file), 0, Long.BYTES).getLong() == StateLayout.RECORD_MAGIC;
+        } catch (BlockException _) {
+            return false;
+        }
+    }
+
     /// Opens the file without a lock, to read its checksums.
     public void openChecksums() throws IOException {
         close();

@@ -350,7 +350,11 @@ public final class StateStore {
         forEach(
                 copies().stream().filter(StateCopy::isOnline).toList(),
                 it -> it.probe(settings.ioTimeout(), it::check));
+        boolean relinks = Stream.ofNullable(server.copy).anyMatch(it -> !it.isOnline());
         reopenCopies(started);
+        if (relinks) {
+            linkServerFile();
+        }
         if (storedChanges != ledger.changes() || copies().stream().anyMatch(it -> it.isOnline() && !it.isCurrent)) {
             boolean _ = trySync();
         }
@@ -396,7 +400,13 @@ public final class StateStore {
         List<StateCopy> reachable = reachableCopies();
         forEach(reachable, copy -> {
             if (!copy.isOnline() && !copy.isHung()) {
-                copy.probe(settings.ioTimeout(), () -> copy.open(started.size(), Long.hashCode(run)));
+                copy.probe(settings.ioTimeout(), () -> {
+                    copy.open(started.size(), Long.hashCode(run));
+                    if (!copy.hasRecord()) {
+                        ledger.checks.outdateAll(
+                                childOf(copy).map(it -> it.checksums).orElse(server.checksums));
+                    }
+                });
                 copy.offline = null;
             }
         });
