@@ -104,16 +104,20 @@ final class ChecksumLog {
         while (at < end) {
             int offset = (int) (at % LOG_BYTES);
             ByteBuffer bytes = copyOfRing(offset, Math.ceilDiv(end - at, PAGE_BYTES) * PAGE_BYTES);
-            var _ = copies.run(copies.online(), 0, area -> area.write(offset, bytes.duplicate(), WriteFlag.NONE));
             at += bytes.limit();
+            List<ChecksumCopy> asked = copies.online();
+            // A call that has timed out may still use the buffer.
+            if (asked.equals(copies.run(asked, 0, area -> area.write(offset, bytes.duplicate(), WriteFlag.NONE)))) {
+                ChildIo.BUFFERS.release(bytes);
+            }
         }
         written = end;
         return null;
     }
 
-    /// Returns a part of the ring, or less if the ring ends first.
+    /// Returns a part of the ring, or less if the ring ends first. The buffer is direct, which saves a thread switch.
     private ByteBuffer copyOfRing(int offset, long length) {
-        ByteBuffer bytes = ByteBuffer.allocate((int) Math.min(length, LOG_BYTES - offset));
+        ByteBuffer bytes = ChildIo.BUFFERS.take((int) Math.min(length, LOG_BYTES - offset));
         lock.lock();
         try {
             return bytes.put(0, ring, offset, bytes.limit());
