@@ -212,6 +212,7 @@ record HistoryTakeovers(HistoryRig rig, HistoryGuest guest, HistoryOperator oper
     /// Checks that an old server returns no stale data, and acknowledges no write.
     private void checkFenced(HistoryServer old) {
         int sectors = Math.min(rig.sectors(), (int) ((old.quorum.size() - rig.offset(0)) / SECTOR_BYTES));
+        rig.log.add("the status of the old server: " + old.describeStatus());
         HistoryGuest.read(old.disk, 0, BLOCK_SECTORS);
         HistoryGuest.read(old.disk, 0, sectors);
         rig.throwDeferred();
