@@ -80,7 +80,9 @@ public final class Comparison {
         ledger = io.ledger;
         end = offset + length;
         hasState = !io.store.copies().isEmpty();
-        hasQuorum = io.isReadQuorum(it -> readings.of(it, 0, length) != null || readings.isUnreadable(it));
+        // An export that has lost its connection can fail as a bad sector does, and may have been taken over.
+        hasQuorum = io.isReadQuorum(
+                it -> readings.of(it, 0, length) != null || (readings.isUnreadable(it) && it.isInTouch()));
         unsettled = ledger.unsettled(offset, end);
         matches = new Matches(io, readings, offset, data.limit());
         children = ledger.query(() -> io.ledger.voters().stream()
