@@ -193,6 +193,19 @@ class QuorumRestartTest {
         assertEquals(2 * SIZE, read("b").length);
     }
 
+    @Test
+    void a_former_child_in_another_quorum_does_not_lead_to_its_successor() throws IOException {
+        expect(0, "", "quorum replace " + NAME + " @b @d");
+        Files.delete(directory.resolve("b.quorum"));
+        Files.write(directory.resolve("x"), data);
+
+        expect(0, "", "io -f raw -c write\t0\t4k quorum:1/2:@b:@x");
+
+        assertArrayEquals(data, read("d"));
+        assertArrayEquals(read("b"), read("x"));
+        expect(0, "quorum:2/3:@a:@d:@c", "quorum verify --json " + NAME);
+    }
+
     @NeedsRoot
     @Test
     void a_device_is_guarded_until_its_state_is_deleted_and_forgets_an_erased_disk() throws Exception {

@@ -99,6 +99,10 @@ final class Lineup {
             // The operator returns to the data of a former child.
             return children;
         }
+        if (knownNames(contents) < given.size() && !namesMember(record)) {
+            // A former child has joined another quorum.
+            return children;
+        }
         List<FileVersion> files = Arrival.inspectFiles(io, children);
         if (!files.isEmpty() && files.stream().noneMatch(it -> isAmong(it, imagesOf(record)))) {
             // New images have the names of the recorded ones.
@@ -122,6 +126,10 @@ final class Lineup {
     private boolean isPreferred(Voter child) {
         String name = io.settings.preferred();
         return name != null && child.isCalled(name);
+    }
+
+    private boolean namesMember(StateRecord record) {
+        return given.stream().anyMatch(it -> isMember(record, Voter.placeOf(it)));
     }
 
     private static boolean isMember(StateRecord record, String place) {
