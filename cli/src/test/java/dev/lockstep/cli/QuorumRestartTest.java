@@ -206,6 +206,17 @@ class QuorumRestartTest {
         expect(0, "quorum:2/3:@a:@d:@c", "quorum verify --json " + NAME);
     }
 
+    @Test
+    void the_first_command_follows_a_former_child_that_has_replaced_another() throws IOException {
+        expect(0, "", "quorum replace " + NAME + " @b @d");
+        expect(0, "", "quorum replace --force " + NAME + " @c @b");
+
+        expect(0, "", "io -f raw -c write\t0\t4k " + NAME);
+
+        expect(0, "quorum:2/3:@a:@b:@d", "quorum verify --json " + NAME);
+        assertArrayEquals(data, read("c"));
+    }
+
     @NeedsRoot
     @Test
     void a_device_is_guarded_until_its_state_is_deleted_and_forgets_an_erased_disk() throws Exception {

@@ -155,16 +155,34 @@ final class Lineup {
     /// Opens a child in the place of the one that it has replaced, if the command names that.
     private void follow(Succession child, ChildImage image, List<Voter> children) throws BlockException {
         StateRecord record = Objects.requireNonNull(contents.record());
+        List<String> former = formerPlaces(record, child);
         for (int index = 0; index < children.size() && !child.definition().isEmpty(); index++) {
             ChildSource source = children.get(index).source;
             String place = Voter.placeOf(source);
-            if (!isMember(record, place)
-                    && child.former().stream().anyMatch(it -> it.place().equals(place))) {
+            if (!isMember(record, place) && former.contains(place)) {
                 ChildIo.LOG.info("quorum child {} has been replaced by {}", source.name(), image.place());
                 children.set(index, new Voter(source.redefine(child.definition())));
                 return;
             }
         }
+    }
+
+    /// Returns the places that a child may have in an unedited command. If one of its former images has replaced another
+    /// child since, the command names that image for itself, and the other child is left over.
+    private static List<String> formerPlaces(StateRecord record, Succession child) {
+        List<String> places =
+                new ArrayList<>(child.former().stream().map(ChildImage::place).toList());
+        for (int index = 0; index < places.size(); index++) {
+            for (Succession other : record.extension().successions()) {
+                if (imageOf(record, other.id()).place().equals(places.get(index))) {
+                    other.former().stream()
+                            .map(ChildImage::place)
+                            .filter(it -> !places.contains(it))
+                            .forEach(places::add);
+                }
+            }
+        }
+        return places;
     }
 
     /// Adds the new child of an interrupted replacement.
