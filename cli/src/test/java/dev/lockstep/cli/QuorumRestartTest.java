@@ -217,6 +217,23 @@ class QuorumRestartTest {
         assertArrayEquals(data, read("c"));
     }
 
+    @Test
+    void a_set_that_is_restored_from_before_a_replacement_keeps_its_data() throws IOException {
+        Map<String, byte[]> backup = new HashMap<>();
+        for (String file : List.of("a", "b", "c", "a.quorum", "b.quorum", "c.quorum")) {
+            backup.put(file, read(file));
+        }
+        expect(0, "", "quorum replace " + NAME + " @b @d");
+        expect(0, "", "io -f raw -c write\t0\t4k " + NAME);
+
+        for (var file : backup.entrySet()) {
+            Files.write(directory.resolve(file.getKey()), file.getValue());
+        }
+
+        expect(0, "\"" + NAME + "\"", "quorum verify --repair --json " + NAME);
+        assertArrayEquals(data, read("a"));
+    }
+
     @NeedsRoot
     @Test
     void a_device_is_guarded_until_its_state_is_deleted_and_forgets_an_erased_disk() throws Exception {

@@ -17,6 +17,7 @@ import dev.lockstep.block.quorum.state.Participant;
 import dev.lockstep.block.quorum.state.StateCopy;
 import dev.lockstep.block.quorum.state.StateRecord;
 import dev.lockstep.block.quorum.vote.ChildIo;
+import dev.lockstep.block.quorum.vote.ChildSource;
 import dev.lockstep.block.quorum.vote.Voter;
 import java.io.IOException;
 import java.util.List;
@@ -146,6 +147,25 @@ public record Arrival(
                     () -> found.add(inspectFile(child).version()));
         }
         return found.stream().filter(it -> !it.identity().isEmpty()).toList();
+    }
+
+    /// Returns the records of those of some unopened children that are on this host, and respond.
+    static List<StateRecord> readLocalRecords(ChildIo io, List<ChildSource> children) {
+        Queue<StateRecord> found = new ConcurrentLinkedQueue<>();
+        for (ChildSource child : children) {
+            ImageSite site = child.file() == null ? null : child.site();
+            if (site != null) {
+                boolean _ = BriefCalls.test(child, io.settings.ioTimeout().dividedBy(10), () -> {
+                    try {
+                        StateRecord record = new StateCopy(site, "").read().record();
+                        return record != null && found.add(record);
+                    } catch (IOException _) {
+                        return false;
+                    }
+                });
+            }
+        }
+        return List.copyOf(found);
     }
 
     /// Whether a local child's file is still found under its name. The call may hang.

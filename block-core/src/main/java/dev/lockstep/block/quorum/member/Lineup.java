@@ -108,6 +108,9 @@ final class Lineup {
             // New images have the names of the recorded ones.
             return children;
         }
+        if (isRestored(record)) {
+            return children;
+        }
         for (Succession child : successions) {
             ChildImage image = imageOf(record, child.id());
             boolean isRenamed = files.stream().anyMatch(image.version()::hasIdentityOf);
@@ -121,6 +124,19 @@ final class Lineup {
             }
         }
         return children;
+    }
+
+    /// Whether the given children have been restored together from before a replacement. A majority of them has stored
+    /// each new child, so otherwise one of their states lists it.
+    private boolean isRestored(StateRecord record) {
+        List<StateRecord> theirs = Arrival.readLocalRecords(io, given);
+        List<Long> known = theirs.stream()
+                .flatMap(it -> it.children().stream())
+                .map(StateRecord.Entry::id)
+                .toList();
+        return theirs.size() == given.size()
+                && namesMember(record)
+                && record.extension().successions().stream().noneMatch(it -> known.contains(it.id()));
     }
 
     private boolean isPreferred(Voter child) {
