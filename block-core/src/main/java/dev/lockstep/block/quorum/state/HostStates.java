@@ -9,6 +9,7 @@ import dev.lockstep.block.file.StateDirectories;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.util.Comparator;
 import java.util.List;
 import java.util.UUID;
 
@@ -20,6 +21,11 @@ import java.util.UUID;
 ///
 /// @param directories all are searched, and the first receives new files
 public record HostStates(List<Path> directories) {
+    /// Root and a service each have a file if root has created the quorum, because the service cannot see root's. Only
+    /// the one that was written last is valid. A missing file comes last.
+    private static final Comparator<Path> NEWEST_FIRST =
+            Comparator.comparingLong(it -> -it.toFile().lastModified());
+
     /// Returns the directories of this process.
     public static HostStates usual() {
         return new HostStates(StateDirectories.of("quorums"));
@@ -32,17 +38,17 @@ public record HostStates(List<Path> directories) {
 
     /// Returns the state file of the block device with an identity, which need not exist.
     public Path ofDevice(String identity) {
-        List<Path> paths = paths("device", identity);
-        return paths.stream().filter(Files::exists).findFirst().orElse(paths.getFirst());
+        return paths("device", identity).stream().min(NEWEST_FIRST).orElseThrow();
     }
 
-    /// Returns the files that have a link for one of some children.
+    /// Returns the files that have a link for one of some children, the newest first.
     ///
     /// @param places see [ChildImage#place]
     public List<Path> find(List<String> places) {
         return FileCalls.call(() -> places.stream()
                 .flatMap(it -> paths("child", it).stream())
                 .filter(Files::isReadable)
+                .sorted(NEWEST_FIRST)
                 .toList());
     }
 

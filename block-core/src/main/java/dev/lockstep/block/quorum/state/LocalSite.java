@@ -168,7 +168,8 @@ public final class LocalSite implements ImageSite {
     @Override
     public void deleteState() throws IOException {
         requireDeletable();
-        if (!isAbsent() && FileCalls.call(() -> Files.deleteIfExists(state))) {
+        // A device can have an outdated file in another state directory.
+        while (!isAbsent() && FileCalls.call(() -> Files.deleteIfExists(state))) {
             DirectorySync.parentOf(state);
         }
     }
