@@ -234,6 +234,19 @@ class QuorumRestartTest {
         assertArrayEquals(data, read("a"));
     }
 
+    @Test
+    void a_running_quorum_keeps_its_file_when_another_takes_the_name_of_a_former_child() throws Exception {
+        Daemon _ = start();
+        expect(0, "", "quorum replace" + MONITOR + " @a @d");
+        expect(0, "", "copy --force @source quorum:1/2:@a:@x");
+
+        expect(0, "", "quorum replace" + MONITOR + " @b @e");
+
+        stopServers();
+        expect(0, "quorum:2/3:@d:@e:@c", "quorum verify --json quorum:2/3:@d:@b:@c");
+        expect(0, "quorum:1/2:@a:@x", "quorum verify --json quorum:1/2:@a:@x");
+    }
+
     @NeedsRoot
     @Test
     void a_device_is_guarded_until_its_state_is_deleted_and_forgets_an_erased_disk() throws Exception {

@@ -4,6 +4,7 @@ import dev.lockstep.block.AbandonableCalls;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.file.FileVersion;
 import dev.lockstep.block.quorum.state.ChildImage;
+import dev.lockstep.block.quorum.state.LocalSite;
 import dev.lockstep.block.quorum.state.StateCopy;
 import dev.lockstep.block.quorum.state.StateExtension.Succession;
 import dev.lockstep.block.quorum.state.StateRecord;
@@ -27,7 +28,7 @@ final class Lineup {
 
     /// The server's state file, if one has the name of a child; null for the named one.
     @Nullable
-    Path file;
+    LocalSite file;
 
     @Nullable
     StateCopy copy;
@@ -45,10 +46,11 @@ final class Lineup {
             contents = Arrival.readState(io, named);
         } else if (io.settings.keepsState()) {
             for (Path path : findFiles()) {
-                StateCopy other = io.store.server.copyAt(path);
+                LocalSite site = LocalSite.named(path, path);
+                StateCopy other = io.store.server.copyAt(site);
                 StateCopy.Contents found = Arrival.readState(io, other);
                 if (knownNames(found) > knownNames(contents)) {
-                    file = path;
+                    file = site;
                     copy = other;
                     contents = found;
                 }

@@ -66,10 +66,14 @@ public record HostStates(List<Path> directories) {
     }
 
     /// Durably makes a file the one that is found for some children.
-    public void link(Path file, List<String> places) throws IOException {
+    ///
+    /// @return the link of the first child, or the file if there is none
+    public Path link(Path file, List<String> places) throws IOException {
+        List<Path> links = places.stream()
+                .map(it -> file.resolveSibling(newFile(it).getFileName()))
+                .toList();
         FileCalls.run(() -> {
-            for (String place : places) {
-                Path link = file.resolveSibling(newFile(place).getFileName());
+            for (Path link : links) {
                 if (!Files.exists(link) || !Files.isSameFile(link, file)) {
                     Files.deleteIfExists(link);
                     Files.createLink(link, file);
@@ -77,6 +81,7 @@ public record HostStates(List<Path> directories) {
                 }
             }
         });
+        return links.isEmpty() ? file : links.getFirst();
     }
 
     /// Durably deletes the links of some children, whose disk is being erased.

@@ -71,6 +71,16 @@ public final class LocalSite implements ImageSite {
         return Path.of(image + SUFFIX);
     }
 
+    /// Returns the name of a state file from [#named].
+    public Path stateFile() {
+        return state;
+    }
+
+    /// Continues with another hard link of a state file from [#named].
+    public void useLink(Path link) {
+        state = link;
+    }
+
     @Override
     public Report inspect(boolean syncs) throws IOException {
         return FileCalls.call(() -> {

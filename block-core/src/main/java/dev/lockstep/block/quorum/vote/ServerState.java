@@ -2,7 +2,6 @@ package dev.lockstep.block.quorum.vote;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.file.ImageSite;
-import dev.lockstep.block.quorum.state.ChildImage;
 import dev.lockstep.block.quorum.state.HostStates;
 import dev.lockstep.block.quorum.state.LocalSite;
 import dev.lockstep.block.quorum.state.StateCopy;
@@ -12,7 +11,6 @@ import java.util.List;
 import java.util.UUID;
 import java.util.function.UnaryOperator;
 import java.util.regex.Pattern;
-import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// The state file of the quorum's server: the one that the option `state` names, or else one of its [HostStates].
@@ -39,7 +37,7 @@ public final class ServerState {
     private final UnaryOperator<ImageSite> sites;
 
     /// The file in the state directory; null if it is named, or there is none.
-    private volatile @Nullable Path file;
+    private volatile @Nullable LocalSite file;
 
     /// @param named the site of the file that the option `state` names, or null
     /// @param sites lets a test put a faulty drive below the file
@@ -56,13 +54,13 @@ public final class ServerState {
     }
 
     /// Returns a file of the state directory, unopened.
-    public StateCopy copyAt(Path path) {
-        return new StateCopy(sites.apply(LocalSite.named(path, path)), "");
+    public StateCopy copyAt(LocalSite site) {
+        return new StateCopy(sites.apply(site), "");
     }
 
     /// Continues with a file that describes this quorum.
-    public void adopt(Path path, StateCopy found) {
-        file = path;
+    public void adopt(LocalSite site, StateCopy found) {
+        file = site;
         copy = found;
     }
 
@@ -76,31 +74,32 @@ public final class ServerState {
             return false;
         }
         Path path = host.newFile(keys.getFirst());
-        StateCopy created = copyAt(path);
+        LocalSite site = LocalSite.named(path, path);
+        StateCopy created = copyAt(site);
         created.probe(timeout, () -> HostStates.prepare(path));
         id = UUID.randomUUID().getLeastSignificantBits();
-        adopt(path, created);
+        adopt(site, created);
         return true;
     }
 
-    /// Lets the next start find the file by the name of each child, and of those that they have replaced.
+    /// Lets the next start find the file by the name of each child. The links of former children remain until another
+    /// quorum takes them, so this server continues under a member's name.
     void link(List<Voter> children, Duration timeout) {
-        Path path = file;
+        LocalSite site = file;
         StateCopy open = copy;
         try {
-            if (path != null && open != null && open.isOnline()) {
-                open.probe(timeout, () -> host.link(path, keysOf(children)));
+            if (site != null && open != null && open.isOnline()) {
+                open.probe(timeout, () -> site.useLink(host.link(site.stateFile(), keysOf(children))));
             }
         } catch (BlockException e) {
-            ChildIo.LOG.warn("cannot link the quorum's state file {}: {}", path, e.getMessage());
+            ChildIo.LOG.warn("cannot link the quorum's state file {}: {}", site, e.getMessage());
         }
     }
 
     private static List<String> keysOf(List<Voter> children) {
         return children.stream()
                 .filter(it -> it.source.hasLastingName())
-                .flatMap(it -> Stream.concat(
-                        Stream.of(Voter.placeOf(it.source)), it.former.stream().map(ChildImage::place)))
+                .map(it -> Voter.placeOf(it.source))
                 .map(ServerState::keyOf)
                 .distinct()
                 .toList();
