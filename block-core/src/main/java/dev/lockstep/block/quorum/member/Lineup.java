@@ -185,8 +185,8 @@ final class Lineup {
         }
     }
 
-    /// Returns the places that a child may have in an unedited command. If one of its former images has replaced another
-    /// child since, the command names that image for itself, and the other child is left over.
+    /// Returns the places that a child may have in an unedited command. If one of its former images has replaced
+    /// another child since, the command names that image for itself, and the other child is left over.
     private static List<String> formerPlaces(StateRecord record, Succession child) {
         List<String> places =
                 new ArrayList<>(child.former().stream().map(ChildImage::place).toList());
