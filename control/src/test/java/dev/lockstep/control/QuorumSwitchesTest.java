@@ -324,6 +324,22 @@ class QuorumSwitchesTest extends SwitchFixture {
     }
 
     @Test
+    void staysHealthyAsATemplate() throws Exception {
+        Files.copy(file("vm/a"), file("vm/b"));
+        addFile("clone", 0);
+        run(
+                "blockdev-create",
+                "{'job-id': 'j', 'options': {'driver': 'qcow2', 'file': 'clone', 'size': %d}}".formatted(SIZE));
+        assertEquals("", dismiss());
+
+        start(
+                QUORUM.replace("=disk", "=template") + "vm/b,read-only=on",
+                "qcow2,node-name=disk,file.driver=file,file.filename=@clone,backing=template");
+
+        assertTrue(isHealthy());
+    }
+
+    @Test
     void staysHealthyBelowAnOverlayThatIsAQuorum() throws Exception {
         String quorum = startQuorum();
         for (String child : List.of("x", "y")) {

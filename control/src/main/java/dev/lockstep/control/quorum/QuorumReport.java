@@ -99,6 +99,11 @@ public record QuorumReport(Graph graph) {
     /// Returns the problems that concern no single child.
     private List<String> problems(Node node, QuorumDevice quorum) {
         List<String> found = new ArrayList<>(quorum.stateProblems());
+        String successor = quorum.switchedTo();
+        if (successor.isEmpty()) {
+            // No disk has left the quorum, so it is a template for any overlays, and a merge would damage the others.
+            return found;
+        }
         List<Node> overlays =
                 graph.nodes().stream().filter(it -> takesWritesOf(it, node)).toList();
         for (Node overlay : overlays) {
@@ -109,8 +114,7 @@ public record QuorumReport(Graph graph) {
                                 .formatted(overlay.filename()));
             }
         }
-        String successor = quorum.switchedTo();
-        if (overlays.isEmpty() && !successor.isEmpty() && !successor.startsWith(ImagePlace.QUORUM)) {
+        if (overlays.isEmpty() && !successor.startsWith(ImagePlace.QUORUM)) {
             found.add(("the quorum lacks the later writes of its disk, which has switched to %s. If that is a snapshot,"
                             + " serve it and complete `lockstep disk merge --base quorum`")
                     .formatted(successor));
