@@ -456,6 +456,18 @@ class MemberStateTest extends AdmissionFixture {
     }
 
     @Test
+    void a_dead_child_can_be_replaced_although_the_threshold_needs_it() throws IOException {
+        startAndWrite(REPAIR, FILE, FILE);
+        children.getFirst().drive.set(Fault.DEAD);
+        assertThrows(BlockException.class, () -> write(UNSAMPLED, 2));
+        children.set(0, child(FILE, "new"));
+        quorum.replace("c0", children.getFirst(), Preparation.NONE, (_, _) -> {});
+        write(UNSAMPLED, 3);
+
+        assertAllHave(UNSAMPLED, 3);
+    }
+
+    @Test
     void a_mirror_continues_on_the_export_when_the_local_drive_dies() throws IOException {
         startAndWrite(VOTING_MIRROR, FILE, SERVED);
         outdate(children.getFirst());

@@ -152,7 +152,9 @@ record Startup(ChildIo io, Enrolment enrolment, Lineup lineup) {
 
     /// Whether a child is a version of the preferred child's disk. Any other is judged as usual.
     private static boolean isRival(Candidate child) {
-        boolean isRetired = child.evidence().history() == Admission.History.RETIRED;
+        // A retired image may have found another use.
+        boolean isRetired = child.evidence().history() == Admission.History.RETIRED
+                && child.evidence().likeness() != Likeness.DIFFERENT;
         return child.evidence().link() != Link.NONE
                 || isRetired
                 || child.arrival().isDescribedByItsState();

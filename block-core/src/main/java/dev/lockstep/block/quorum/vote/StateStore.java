@@ -443,12 +443,14 @@ public final class StateStore {
     /// Decides which files count for a store, and returns how many of those it must reach.
     ///
     /// Another host finds only the files of the members, so a store needs a majority of those, but no more than the
-    /// members that reach the threshold are sure to have. If that is none, any file will do.
+    /// members that reach the threshold are sure to have. If that is none, any file will do. If the threshold
+    /// needs all members, another host finds each file, so one suffices, and a dead member can be replaced.
     private int countCopies(List<StateCopy> all) {
         List<Voter> members = ledger.members();
         List<StateCopy> theirs =
                 members.stream().flatMap(it -> Stream.ofNullable(it.copy)).toList();
-        int required = Math.min(settings.threshold() - members.size() + theirs.size(), theirs.size() / 2 + 1);
+        int overlapping = settings.threshold() == members.size() ? 1 : theirs.size() / 2 + 1;
+        int required = Math.min(settings.threshold() - members.size() + theirs.size(), overlapping);
         boolean anyCounts = required <= 0 || theirs.isEmpty();
         all.forEach(it -> it.isCounted = theirs.contains(it) || (anyCounts && it.equals(server.copy)));
         return anyCounts ? Math.min(1, all.size()) : required;
