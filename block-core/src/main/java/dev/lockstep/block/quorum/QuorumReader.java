@@ -230,18 +230,16 @@ final class QuorumReader {
             return true;
         }
         for (Voter voter : sources) {
-            List<Voter> asked = List.of(voter);
-            if (pattern == ReadPattern.CHECKED && System.nanoTime() - nextProbeNanos >= 0) {
-                nextProbeNanos = System.nanoTime() + PROBE_INTERVAL_NANOS;
-                io.probeOthers(asked, offset, Math.min(length, NOW_BYTES_MAX));
-            }
-            try (Readings readings =
-                    Readings.timed(io, asked, voter.equals(sources.getLast()) ? 1 : 0, offset, length)) {
-                ByteBuffer data = readings.unanimous(asked, length);
+            try (Readings readings = Readings.attempt(io, voter, offset, length)) {
+                ByteBuffer data = readings.unanimous(List.of(voter), length);
                 if (data != null) {
+                    probeIfDue(voter, offset, length);
                     boolean isRight = expected == null || ChecksumTable.matches(expected, data);
                     target.put(0, data, 0, isRight ? length : 0);
                     return isRight;
+                } else if (readings.isLate()) {
+                    // All children may be slow, and a vote lets one time out only after others have answered.
+                    return false;
                 } else if (readings.isUnreadable(voter) && policy.repair() != Comparison.Repair.NOWHERE) {
                     // A comparison rewrites the bad sector.
                     return false;
@@ -249,6 +247,13 @@ final class QuorumReader {
             }
         }
         return false;
+    }
+
+    private void probeIfDue(Voter asked, long offset, int length) {
+        if (pattern == ReadPattern.CHECKED && System.nanoTime() - nextProbeNanos >= 0) {
+            nextProbeNanos = System.nanoTime() + PROBE_INTERVAL_NANOS;
+            io.probeOthers(asked, offset, Math.min(length, NOW_BYTES_MAX));
+        }
     }
 
     private void readByVote(long offset, ByteBuffer target, List<Voter> plain) throws BlockException {

@@ -45,9 +45,9 @@ class HungChildTest {
         Participant suspect = new Participant() {};
         Duration timeout = Duration.ofSeconds(20);
         Ballot.Call<Participant> hang = (_, _) -> thaw.acquireUninterruptibly();
-        Thread.startVirtualThread(() -> Ballot.hold(List.of(earlier), 0, timeout, suspect::equals, () -> {}, hang));
+        Thread.startVirtualThread(() -> Ballot.hold(List.of(earlier), 0, timeout, suspect::equals, hang));
         await().until(thaw::hasQueuedThreads);
-        assertFalse(Ballot.hold(List.of(suspect), 0, timeout, suspect::equals, () -> {}, hang)
+        assertFalse(Ballot.hold(List.of(suspect), 0, timeout, suspect::equals, hang)
                 .isComplete());
         assertTrue(suspect.isOverdue());
         assertTrue(earlier.isOnline());
@@ -80,6 +80,27 @@ class HungChildTest {
 
     @Slow
     @Test
+    void no_child_of_a_mirror_times_out_in_a_read_if_both_are_slow() throws Exception {
+        List<ChildSource> children = Stream.of("a", "b")
+                .map(name -> new QuorumChild(name, new Gate(new FilterDevice(new MemoryDevice(4096)) {
+                    @Override
+                    public void read(long offset, ByteBuffer target) throws BlockException {
+                        LockSupport.parkNanos(Duration.ofSeconds(offset == 512 ? 2 : 0).toNanos());
+                        child.read(offset, target);
+                    }
+                })))
+                .<ChildSource>map(OwnedChild::new)
+                .toList();
+        List<QuorumEvent> events = new CopyOnWriteArrayList<>();
+        var settings = settings(new QuorumOptions(1, ReadPattern.FIFO, false, false), 1);
+        try (var quorum = new QuorumDevice("q", settings, children, events::add, site -> site)) {
+            quorum.read(512, ByteBuffer.allocate(512));
+            assertEquals(List.of(), events);
+        }
+    }
+
+    @Slow
+    @Test
     void a_slow_open_begins_the_time_out_of_the_next_children() throws Exception {
         CountDownLatch asked = new CountDownLatch(2);
         assertEquals(List.of(true, true, true), open(10, () -> meet(asked), () -> meet(asked), () -> {}));
@@ -97,17 +118,14 @@ class HungChildTest {
         await().atMost(Duration.ofMinutes(1)).until(() -> all.getCount() == 0);
     }
 
+    private static QuorumSettings settings(QuorumOptions options, int timeoutSeconds) {
+        return new QuorumSettings(
+                options, true, false, Duration.ofSeconds(timeoutSeconds), false, null, null, new HostStates(List.of()));
+    }
+
     /// Opens children with a threshold of 2, and returns whether each is open.
     private static List<Boolean> open(int timeoutSeconds, Runnable... delays) throws BlockException {
-        var settings = new QuorumSettings(
-                QuorumOptions.voting(2),
-                true,
-                false,
-                Duration.ofSeconds(timeoutSeconds),
-                false,
-                null,
-                null,
-                new HostStates(List.of()));
+        var settings = settings(QuorumOptions.voting(2), timeoutSeconds);
         List<ChildSource> children = Stream.of(delays)
                 .<ChildSource>map(it -> new SlowSource(it.toString(), null, it))
                 .toList();

@@ -28,6 +28,10 @@ public final class Ballot<P extends Participant> {
 
     private final List<P> participants;
     private final int enough;
+
+    /// Whether a participant that times out goes offline.
+    private final boolean isBinding;
+
     private final Waiter waiter = new Waiter();
 
     /// Whether no call is awaited any more.
@@ -44,9 +48,10 @@ public final class Ballot<P extends Participant> {
     private boolean isCertain;
     private boolean isComplete = true;
 
-    private Ballot(List<P> participants, int enough) {
+    private Ballot(List<P> participants, int enough, boolean isBinding) {
         this.participants = participants;
         this.enough = enough;
+        this.isBinding = isBinding;
         failures = new ArrayList<>();
         for (P participant : participants) {
             BlockException offline = participant.offline;
@@ -62,38 +67,40 @@ public final class Ballot<P extends Participant> {
     /// @param timeout null to wait for all, in which case the first uses the calling thread
     public static <P extends Participant> Ballot<P> hold(
             List<P> participants, int enough, @Nullable Duration timeout, Call<P> call) {
-        return hold(participants, enough, timeout, _ -> false, () -> {}, call);
+        return hold(participants, enough, timeout, _ -> false, call);
     }
 
     /// Runs a request, and waits only briefly for suspects, so that a hung file system costs one time-out.
     ///
     /// @param isSuspect whether a file beside a participant has already timed out
-    /// @param onSlow runs after each tenth of the time-out, and must not block
     public static <P extends Participant> Ballot<P> hold(
-            List<P> participants,
-            int enough,
-            @Nullable Duration timeout,
-            Predicate<P> isSuspect,
-            Runnable onSlow,
-            Call<P> call) {
-        Ballot<P> ballot = new Ballot<>(participants, enough);
+            List<P> participants, int enough, @Nullable Duration timeout, Predicate<P> isSuspect, Call<P> call) {
+        return new Ballot<>(participants, enough, true).await(timeout, isSuspect, call);
+    }
+
+    /// Runs a request that changes nothing, and abandons it after a tenth of the time-out. The participant stays
+    /// online, because only the answers of others can show that it is dispensable.
+    public static <P extends Participant> Ballot<P> attempt(P participant, Duration timeout, Call<P> call) {
+        return new Ballot<>(List.of(participant), 0, false).await(timeout, _ -> true, call);
+    }
+
+    private Ballot<P> await(@Nullable Duration timeout, Predicate<P> isSuspect, Call<P> call) {
         for (int index = participants.size() - 1; index >= 0; index--) {
             int own = index;
-            if (ballot.wasSkipped(own)) {
+            if (wasSkipped(own)) {
                 continue;
             }
             if (own == 0 && timeout == null) {
-                ballot.run(own, call);
+                run(own, call);
             } else {
-                Thread.startVirtualThread(() -> ballot.run(own, call));
+                Thread.startVirtualThread(() -> run(own, call));
             }
         }
         long brief = timeout == null ? Waiter.UNLIMITED : timeout.toNanos() / Participant.SUSPECT_DIVISOR;
-        for (long nanos = brief; !ballot.waiter.await(() -> ballot.isOver, nanos) && timeout != null; ) {
-            onSlow.run();
-            nanos = ballot.giveUpIfLate(timeout, isSuspect.or(Participant::isOverdue));
+        for (long nanos = brief; !waiter.await(() -> isOver, nanos) && timeout != null; ) {
+            nanos = giveUpIfLate(timeout, isSuspect.or(Participant::isOverdue));
         }
-        return ballot;
+        return this;
     }
 
     private void run(int index, Call<P> call) {
@@ -168,7 +175,9 @@ public final class Ballot<P extends Participant> {
                 var cause = new BlockException(
                         Kind.TIMEOUT, "%s: no response within %d s".formatted(late, timeout.toSeconds()));
                 late.detachedCalls.incrementAndGet();
-                late.offline = cause;
+                if (isBinding) {
+                    late.offline = cause;
+                }
                 failures.set(index, cause);
                 running.clear(index);
                 isComplete = false;

@@ -83,7 +83,6 @@ record ChecksumCopies(Settings settings, Ledger ledger) {
                 enough,
                 settings.ioTimeout(),
                 ChecksumCopy::isSuspect,
-                () -> {},
                 (_, copy) -> call.run(copy.requireArea()));
         for (int index = 0; index < asked.size(); index++) {
             BlockException failure = ballot.failure(index);

@@ -129,9 +129,8 @@ public final class ChildIo {
     public Ballot<Voter> hold(
             List<Voter> asked, int enough, Operation operation, long offset, long length, Ballot.Call<Voter> call) {
         boolean isGuarded = operation == Operation.WRITE && isRedundant();
-        Runnable onSlow = operation == Operation.READ ? () -> noteSlowRead(asked, offset, length) : () -> {};
         Ballot<Voter> ballot = hold(
-                asked, enough, onSlow, isGuarded ? (index, voter) -> voter.change(() -> call.run(index, voter)) : call);
+                asked, enough, isGuarded ? (index, voter) -> voter.change(() -> call.run(index, voter)) : call);
         for (int index = 0; index < asked.size(); index++) {
             BlockException failure = ballot.failure(index);
             if (failure != null
@@ -143,27 +142,29 @@ public final class ChildIo {
         return ballot;
     }
 
-    /// Steers further reads away from a slow child, and lets all children that hang time out together.
-    private void noteSlowRead(List<Voter> asked, long offset, long length) {
-        if (asked.size() == 1) {
-            asked.getFirst().noteRead(settings.ioTimeout().toNanos() / 10);
+    /// Runs a read on one child, and abandons it if that is slow, which steers further reads away from the child.
+    Ballot<Voter> attemptRead(Voter voter, long offset, long length, Ballot.Call<Voter> call) {
+        voter.wasAsked = true;
+        Ballot<Voter> ballot = Ballot.attempt(voter, settings.ioTimeout(), call);
+        BlockException failure = ballot.failure(0);
+        if (!ballot.isComplete()) {
+            voter.noteRead(settings.ioTimeout().toNanos() / 10);
+        } else if (failure != null && !ballot.wasSkipped(0)) {
+            report(voter, Operation.READ, failure, offset, length);
         }
-        probeOthers(asked, offset, length);
+        return ballot;
     }
 
-    /// Repeats a read on the other children in the background, which measures their speed.
-    public void probeOthers(List<Voter> asked, long offset, long length) {
+    /// Repeats a read that a child has answered on the others in the background, which measures their speed.
+    public void probeOthers(Voter asked, long offset, long length) {
         List<Voter> others = ledger.voters().stream()
-                .filter(it -> it.isOnline() && !asked.contains(it))
+                .filter(it -> it.isOnline() && !it.equals(asked))
                 .toList();
         if (!others.isEmpty() && !isProbing.getAndSet(true)) {
             Thread.startVirtualThread(() -> {
                 try (RangeLock.@Nullable Hold hold = locks.tryShared(offset, length)) {
                     if (hold != null && offset + length <= ledger.size()) {
-                        // The time-out begins at once, unless the quorum would fall below its threshold.
-                        int enough = others.size() > settings.threshold() ? settings.threshold() : 0;
-                        Readings.timed(this, others, enough, offset, (int) length)
-                                .close();
+                        Readings.timed(this, others, offset, (int) length).close();
                     }
                 } finally {
                     isProbing.set(false);
@@ -173,7 +174,7 @@ public final class ChildIo {
     }
 
     /// Waits for at least as many children as the quorum needs to stay at its threshold.
-    private Ballot<Voter> hold(List<Voter> asked, int enough, Runnable onSlow, Ballot.Call<Voter> call) {
+    private Ballot<Voter> hold(List<Voter> asked, int enough, Ballot.Call<Voter> call) {
         int needed = settings.threshold();
         for (Voter other : ledger.voters()) {
             if (!asked.contains(other)) {
@@ -187,7 +188,6 @@ public final class ChildIo {
                 Math.max(enough, needed),
                 isRedundant() ? settings.ioTimeout() : null,
                 it -> it.checksums.isOverdue() || Stream.ofNullable(it.copy).anyMatch(StateCopy::isOverdue),
-                onSlow,
                 call);
     }
 
@@ -353,7 +353,6 @@ public final class ChildIo {
         Ballot<Voter> ballot = hold(
                 asked,
                 enough,
-                () -> {},
                 (index, voter) -> answers.set(
                         index, ExtentLimit.run(firstOnly, () -> voter.gate().extents(offset, length))));
         List<@Nullable List<Extent>> found = new ArrayList<>();

@@ -9,6 +9,7 @@ import java.nio.ByteBuffer;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Optional;
+import java.util.function.Function;
 import java.util.function.ObjLongConsumer;
 import org.jspecify.annotations.Nullable;
 
@@ -42,16 +43,28 @@ public final class Readings implements AutoCloseable {
 
     /// Reads a range. The others can time out once `enough` children have answered.
     public static Readings read(ChildIo io, List<Voter> asked, int enough, long offset, int length) {
-        return read(io, asked, enough, offset, length, (_, _) -> {});
+        return read(
+                asked, offset, length, (_, _) -> {}, call -> io.hold(asked, enough, Operation.READ, offset, length, call));
     }
 
-    /// Reads as [#read] does, and notes how long each child takes.
-    public static Readings timed(ChildIo io, List<Voter> asked, int enough, long offset, int length) {
-        return read(io, asked, enough, offset, length, Voter::noteRead);
+    /// Reads a range, and notes how long each child takes.
+    static Readings timed(ChildIo io, List<Voter> asked, long offset, int length) {
+        return read(
+                asked, offset, length, Voter::noteRead, call -> io.hold(asked, 0, Operation.READ, offset, length, call));
+    }
+
+    /// Reads one child, unless that is slow, and notes how long it takes.
+    public static Readings attempt(ChildIo io, Voter voter, long offset, int length) {
+        return read(
+                List.of(voter), offset, length, Voter::noteRead, call -> io.attemptRead(voter, offset, length, call));
     }
 
     private static Readings read(
-            ChildIo io, List<Voter> asked, int enough, long offset, int length, ObjLongConsumer<Voter> times) {
+            List<Voter> asked,
+            long offset,
+            int length,
+            ObjLongConsumer<Voter> times,
+            Function<Ballot.Call<Voter>, Ballot<Voter>> request) {
         List<ByteBuffer> buffers = new ArrayList<>(asked.size());
         List<PageCache.Reading> reads = new ArrayList<>(asked.size());
         for (Voter voter : asked) {
@@ -64,7 +77,7 @@ public final class Readings implements AutoCloseable {
             }));
         }
         Ballot.Call<Voter> call = (index, _) -> reads.get(index).run();
-        return new Readings(asked, buffers, io.hold(asked, enough, Operation.READ, offset, length, call));
+        return new Readings(asked, buffers, request.apply(call));
     }
 
     /// Returns the readings of a range of any length that is zero in all children. Its contents are empty buffers.
@@ -89,6 +102,11 @@ public final class Readings implements AutoCloseable {
     public boolean isUnreadable(Voter voter) {
         BlockException failure = failure(voter);
         return failure != null && failure.kind() == Kind.IO && voter.isOnline();
+    }
+
+    /// Whether a call was abandoned.
+    public boolean isLate() {
+        return ballot != null && !ballot.isComplete();
     }
 
     /// Returns the data if some children have all returned the same, and otherwise null.

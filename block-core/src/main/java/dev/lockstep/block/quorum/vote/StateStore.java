@@ -484,7 +484,6 @@ public final class StateStore {
                 copy -> childOf(copy)
                         .filter(it -> it.isOverdue() || it.checksums.isOverdue())
                         .isPresent(),
-                () -> {},
                 (_, copy) -> {
                     long self = childOf(copy).map(it -> it.id).orElse(server.id);
                     copy.write(record, self, copy.equals(server.copy), first * PAGE_BYTES, pages);
