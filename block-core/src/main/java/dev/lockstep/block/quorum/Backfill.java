@@ -21,9 +21,10 @@ final class Backfill {
     /// The offset at which the present pass continues.
     private long cursor;
 
-    /// The unchecked bytes and the working children after the last pass. Another pass is useful once they change.
-    private long leftBytes;
+    /// What was unchecked when the latest pass began, and still is. Another pass there needs other working children.
+    private RangeSet attempted = new RangeSet();
 
+    /// The number of working children when the latest pass began.
     private int workingChildren;
 
     Backfill(ChildIo io, Repairer repairer) {
@@ -35,12 +36,17 @@ final class Backfill {
     /// Continues the pass while a condition holds, and returns whether it has more to do.
     boolean run(BooleanSupplier mayContinue) throws BlockException {
         RangeSet pending = ledger.checks.unchecked();
+        attempted = attempted.within(pending);
         int working = ledger.working().size();
-        boolean isFutile = cursor == 0 && pending.count() == leftBytes && working == workingChildren;
+        boolean isFutile = cursor == 0 && pending.without(attempted).isEmpty() && working == workingChildren;
         // One child cannot confirm itself.
         boolean isPossible = working > 1 && (!io.checksums.isEnabled() || io.checksums.hasOnlineCopy());
         if (pending.isEmpty() || isFutile || !isPossible) {
             return false;
+        }
+        if (cursor == 0) {
+            attempted = ledger.checks.unchecked();
+            workingChildren = working;
         }
         pending.removeAll(damagedBlocks());
         while (pending.intersects(cursor, Long.MAX_VALUE)) {
@@ -51,15 +57,7 @@ final class Backfill {
         }
         cursor = 0;
         repairOutvoted();
-        long left = ledger.checks.unchecked().count();
-        // What became unchecked during this pass needs another.
-        boolean isComplete = ledger.checks
-                .unchecked()
-                .without(pending)
-                .without(damagedBlocks())
-                .isEmpty();
-        leftBytes = isComplete ? left : 0;
-        workingChildren = working;
+        attempted = attempted.within(ledger.checks.unchecked());
         return false;
     }
 

@@ -48,7 +48,7 @@ final class Upkeep {
     private final Ledger ledger;
     private final Membership membership;
     private final Repairer repairer;
-    private final Backfill backfill;
+    final Backfill backfill;
     private final Semaphore running = new Semaphore(1);
     private final CountDownLatch stopped = new CountDownLatch(1);
 

@@ -288,6 +288,19 @@ class ChecksumTest extends AdmissionFixture {
     }
 
     @Test
+    void the_backfill_returns_to_a_range_that_became_unchecked_behind_it() throws IOException {
+        startAndWrite(TWO, FILE, EXPORT, EXPORT);
+        start(TWO);
+        read(SIZE / 2);
+        read(FAR);
+        assertTrue(quorum.upkeep.backfill.run(List.of(true, false).iterator()::next));
+        read(MIDDLE);
+        finishUpkeep();
+
+        assertEquals(0, quorum.uncheckedBytes().orElseThrow());
+    }
+
+    @Test
     void a_read_and_a_fill_ask_one_child() throws IOException {
         startAndWrite(TWO, FILE, SERVED, SERVED);
         children.get(1).unreadable.add(MIDDLE, MIDDLE + BYTES);
