@@ -301,6 +301,19 @@ class ChecksumTest extends AdmissionFixture {
     }
 
     @Test
+    void one_wrong_checksum_has_the_others_corrected_while_all_children_work() throws IOException {
+        startAndWrite(ONE, FILE, SERVED);
+        for (int offset : List.of(MIDDLE, FAR)) {
+            children.forEach(it -> it.image.rot(offset, data(2)));
+        }
+        assertEquals(2, read(MIDDLE));
+        finishUpkeep();
+        children.getLast().isCutOff = true;
+
+        assertEquals(2, read(FAR));
+    }
+
+    @Test
     void a_read_and_a_fill_ask_one_child() throws IOException {
         startAndWrite(TWO, FILE, SERVED, SERVED);
         children.get(1).unreadable.add(MIDDLE, MIDDLE + BYTES);

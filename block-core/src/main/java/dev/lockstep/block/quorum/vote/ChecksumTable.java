@@ -188,11 +188,13 @@ public final class ChecksumTable {
         ledger.checks.checkCompared(from, to);
     }
 
-    /// Logs the first time that the children agree against a checksum.
-    void reportCorrection(long offset) {
+    /// Has the whole disk compared the first time that the children agree against a checksum. Other wrong checksums
+    /// would make their blocks unreadable once a mirror has lost a child.
+    void noteCorrection(long offset) {
         if (!hasCorrected.getAndSet(true)) {
+            ledger.checks.uncheckAll();
             ChildIo.LOG.warn(
-                    "the quorum's children agree at offset {}, but its checksum was wrong. A state file has been damaged, or another program has written to the children",
+                    "the quorum's children agree at offset {}, but its checksum was wrong. A state file has been damaged, or another program has written to the children. All checksums are computed again",
                     offset);
         }
     }

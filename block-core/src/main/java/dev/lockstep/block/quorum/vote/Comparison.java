@@ -296,9 +296,10 @@ public final class Comparison {
             once.addAll(child.right);
         }
         known = known.within(once).without(unheard.without(twice));
-        if (known.without(proven).intersects(matches.checked)) {
-            io.checksums.reportCorrection(
-                    known.without(proven).within(matches.checked).next(offset).first());
+        // The operator's choice counts as unsettled, and shows nothing about the rest of the table.
+        RangeSet corrected = known.without(proven).without(unsettled).within(matches.checked);
+        if (!corrected.isEmpty()) {
+            io.checksums.noteCorrection(corrected.next(offset).first());
         }
         for (Run run : known.runs()) {
             ByteBuffer content = data.limit() == 0
