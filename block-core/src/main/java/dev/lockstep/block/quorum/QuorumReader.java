@@ -302,11 +302,20 @@ final class QuorumReader {
         List<List<Extent>> votes =
                 io.extents(plain, io.settings.readThreshold(), offset, length, ExtentLimit.isFirstOnly()).stream()
                         .flatMap(Stream::ofNullable)
-                        .limit(io.settings.votes() ? plain.size() : 1)
+                        .limit(io.settings.votes() || io.checksums.isEnabled() ? plain.size() : 1)
                         .toList();
         // A client does not read a hole, so too few votes must not establish one.
-        return votes.size() < io.settings.readThreshold()
-                ? List.of(Extent.of(offset, length, Extent.Kind.DATA))
-                : votes.stream().reduce(ExtentMaps::agree).orElseThrow();
+        if (votes.size() < io.settings.readThreshold()) {
+            return List.of(Extent.of(offset, length, Extent.Kind.DATA));
+        }
+        List<Extent> agreed = votes.stream().reduce(ExtentMaps::agree).orElseThrow();
+        return votes.size() > 1 ? agreed : agreed.stream().map(this::checked).toList();
+    }
+
+    /// Returns an extent of one child; as data if it is a hole in which the checksums show some.
+    private Extent checked(Extent extent) {
+        boolean hasData = extent.kind() == Extent.Kind.DATA
+                || !io.checksums.dataRanges(extent.offset(), extent.end()).isEmpty();
+        return hasData ? Extent.of(extent.offset(), extent.length(), Extent.Kind.DATA) : extent;
     }
 }

@@ -12,6 +12,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.Seeds;
+import dev.lockstep.block.Extent;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.drive.SimulatedDrive.Fault;
 import dev.lockstep.block.quorum.QuorumOptions.ReadPattern;
@@ -311,6 +312,24 @@ class ChecksumTest extends AdmissionFixture {
         children.getLast().isCutOff = true;
 
         assertEquals(2, read(FAR));
+    }
+
+    @Test
+    void a_hole_in_the_last_child_does_not_turn_data_into_zeroes() throws IOException {
+        startAndWrite(ONE, FILE, FILE);
+        stop();
+        children.getLast().drive.set(Fault.DEAD);
+        start(ONE);
+        quorum.children().getFirst().gate().zero(MIDDLE, BYTES, WriteFlag.UNMAP);
+
+        assertEquals(Extent.Kind.DATA, quorum.extents(MIDDLE, BYTES).getFirst().kind());
+        assertEquals(Extent.Kind.HOLE, quorum.extents(SIZE / 2, BYTES).getFirst().kind());
+        children.getLast().exchange();
+        Files.setLastModifiedTime(children.getLast().path, FileTime.fromMillis(1));
+        children.getLast().drive.set(Fault.NONE);
+        finishUpkeep();
+        assertEquals(BYTES, quorum.status().getLast().outdatedBytes());
+        assertThrows(BlockException.class, () -> read(MIDDLE));
     }
 
     @Test

@@ -237,6 +237,30 @@ record ChecksumCopies(Settings settings, Ledger ledger) {
         return isDurable && !copied.isEmpty();
     }
 
+    /// Returns the numbers of the stored pages from `first` to before `end` that may not be zero.
+    RangeSet dataPages(long first, long end) {
+        RangeSet pages = RangeSet.of(first, end);
+        if (end - first <= 2) {
+            // The caller probably finds these in the cache.
+            return pages;
+        }
+        ChecksumCopy copy = online().stream()
+                .filter(it -> !stalePages(it).intersects(first, end))
+                .findFirst()
+                .orElse(null);
+        for (long at = first; copy != null && at < end; ) {
+            long data = Math.min(end, nextData(copy, at));
+            int count = (int) Math.min(PIECE_PAGES, end - data);
+            ByteBuffer bytes = count == 0 ? ByteBuffer.allocate(0) : read(copy, data, count);
+            if (bytes == null) {
+                break;
+            }
+            pages.remove(at, Zeroes.fill(bytes) ? data + count : data);
+            at = data + count;
+        }
+        return pages;
+    }
+
     /// Returns the first page from a number on that is not in a hole of a copy.
     private long nextData(ChecksumCopy copy, long from) {
         AtomicLong offset = new AtomicLong(offsetOf(from));

@@ -122,6 +122,36 @@ public final class ChecksumTable {
         return isEnabled() ? pages.get(offset / BLOCK_BYTES, Math.ceilDiv(length, BLOCK_BYTES), true) : null;
     }
 
+    /// Returns the checked parts of a range whose blocks are not zero. A child that has a hole there has lost data.
+    public RangeSet dataRanges(long first, long end) {
+        RangeSet checked = ledger.checks.checkedRanges(first, end);
+        if (checked.isEmpty()) {
+            return checked;
+        }
+        // The changes come first, because they may move into the copies meanwhile.
+        RangeSet regions = pages.unwritten(first, end);
+        copies.dataPages(first / REGION_BYTES, Math.ceilDiv(end, REGION_BYTES))
+                .runs()
+                .forEach(it -> regions.add(it.first() * REGION_BYTES, it.end() * REGION_BYTES));
+        RangeSet data = new RangeSet();
+        for (Run run : regions.within(checked).runs()) {
+            long endBlock = Math.ceilDiv(run.end(), BLOCK_BYTES);
+            for (long block = run.first() / BLOCK_BYTES; block < endBlock; block += PAGE_BLOCKS) {
+                addData(block, (int) Math.min(PAGE_BLOCKS, endBlock - block), data);
+            }
+        }
+        return data.within(checked);
+    }
+
+    private void addData(long firstBlock, int count, RangeSet data) {
+        int[] checksums = pages.get(firstBlock, count, true);
+        for (int index = 0; checksums != null && index < count; index++) {
+            if (checksums[index] != 0) {
+                data.add((firstBlock + index) * BLOCK_BYTES, (firstBlock + index + 1) * BLOCK_BYTES);
+            }
+        }
+    }
+
     /// Returns the page with the checksum of a block from each copy, since the one in memory may have been damaged.
     List<int[]> pageInAllCopies(long block) {
         return pages.readAllCopies(block / PAGE_BLOCKS);

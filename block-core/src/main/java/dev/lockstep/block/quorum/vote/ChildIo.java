@@ -374,8 +374,12 @@ public final class ChildIo {
     }
 
     /// Returns the end of the zeroes, up to 1 GiB, that all of some children report at the start of a range.
+    /// As in a read, only two current children outweigh a checksum.
     public long holeEnd(List<Voter> asked, long first, long end) {
         long length = Math.min(HOLE_BYTES_MAX, end - first);
-        return ExtentMaps.holeEnd(first, first + length, extents(asked, 0, first, length, true));
+        long reported = ExtentMaps.holeEnd(first, first + length, extents(asked, 0, first, length, true));
+        return ledger.plainVoters(first, reported).size() > 1
+                ? reported
+                : Math.min(reported, checksums.dataRanges(first, reported).next(first).first());
     }
 }

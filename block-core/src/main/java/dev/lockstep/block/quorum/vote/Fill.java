@@ -33,7 +33,8 @@ public final class Fill {
     }
 
     private Step plan(long first, long size) {
-        long end = Math.min(size, io.holeEnd(io.ledger.online(), first, size) + pipeline.stepBytes());
+        long holeEnd = io.holeEnd(io.ledger.online(), first, size);
+        long end = Math.min(size, holeEnd + pipeline.stepBytes());
         cursor = end;
         try (var _ = io.locks.shared(first, end - first)) {
             List<Voter> working = io.ledger.working();
@@ -42,9 +43,11 @@ public final class Fill {
                 return Step.NONE;
             }
             RangeSet held = io.dataRanges(List.of(target), first, end);
+            RangeSet data = io.dataRanges(working, first, end);
+            data.addAll(io.checksums.dataRanges(holeEnd, end));
             return new Step(
                     io.ledger.query(() -> target.missed.within(first, end)),
-                    io.dataRanges(working, first, end),
+                    data,
                     chunk -> copy(working, chunk.first(), chunk.end(), !held.intersects(chunk.first(), chunk.end())),
                     done -> {
                         boolean isFlushed = !io.flushRepairs(List.of(target)).isEmpty();
