@@ -11,8 +11,8 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.DiskModel;
-import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.Seeds;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.drive.SimulatedDrive.Fault;
 import dev.lockstep.block.quorum.QuorumOptions.ReadPattern;
@@ -323,13 +323,34 @@ class ChecksumTest extends AdmissionFixture {
         quorum.children().getFirst().gate().zero(MIDDLE, BYTES, WriteFlag.UNMAP);
 
         assertEquals(Extent.Kind.DATA, quorum.extents(MIDDLE, BYTES).getFirst().kind());
-        assertEquals(Extent.Kind.HOLE, quorum.extents(SIZE / 2, BYTES).getFirst().kind());
+        assertEquals(
+                Extent.Kind.HOLE, quorum.extents(SIZE / 2, BYTES).getFirst().kind());
         children.getLast().exchange();
         Files.setLastModifiedTime(children.getLast().path, FileTime.fromMillis(1));
         children.getLast().drive.set(Fault.NONE);
         finishUpkeep();
         assertEquals(BYTES, quorum.status().getLast().outdatedBytes());
         assertThrows(BlockException.class, () -> read(MIDDLE));
+    }
+
+    @Test
+    void no_checksums_remain_after_all_children_were_replaced_with_encrypted_ones() throws IOException {
+        startAndWrite(ONE, FILE, FILE);
+        for (int index = 0; index < 2; index++) {
+            SimulatedChild next = child(FILE, "luks" + index);
+            next.isEncrypted = true;
+            quorum.replace("c" + index, next, Preparation.NONE, (_, _) -> {});
+            children.set(index, next);
+            start(ONE);
+            finishUpkeep();
+        }
+        write(MIDDLE, 2);
+        assertAllHave(MIDDLE, 2);
+
+        assertTrue(quorum.uncheckedBytes().isEmpty());
+        byte[] own = Files.readAllBytes(Path.of(quorum.stateFiles().getFirst()));
+        byte[] table = Arrays.copyOfRange(own, StateLayout.FILE_BYTES_MAX, own.length);
+        assertArrayEquals(new byte[table.length], table);
     }
 
     @Test

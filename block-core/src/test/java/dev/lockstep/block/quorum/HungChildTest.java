@@ -47,8 +47,8 @@ class HungChildTest {
         Ballot.Call<Participant> hang = (_, _) -> thaw.acquireUninterruptibly();
         Thread.startVirtualThread(() -> Ballot.hold(List.of(earlier), 0, timeout, suspect::equals, hang));
         await().until(thaw::hasQueuedThreads);
-        assertFalse(Ballot.hold(List.of(suspect), 0, timeout, suspect::equals, hang)
-                .isComplete());
+        assertFalse(
+                Ballot.hold(List.of(suspect), 0, timeout, suspect::equals, hang).isComplete());
         assertTrue(suspect.isOverdue());
         assertTrue(earlier.isOnline());
     }
@@ -85,7 +85,8 @@ class HungChildTest {
                 .map(name -> new QuorumChild(name, new Gate(new FilterDevice(new MemoryDevice(4096)) {
                     @Override
                     public void read(long offset, ByteBuffer target) throws BlockException {
-                        LockSupport.parkNanos(Duration.ofSeconds(offset == 512 ? 2 : 0).toNanos());
+                        LockSupport.parkNanos(
+                                Duration.ofSeconds(offset == 512 ? 2 : 0).toNanos());
                         child.read(offset, target);
                     }
                 })))

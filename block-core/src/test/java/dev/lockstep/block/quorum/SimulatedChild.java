@@ -59,6 +59,8 @@ final class SimulatedChild implements ChildSource, Abortable {
 
     volatile boolean hasState;
 
+    volatile boolean isEncrypted;
+
     /// Whether the quorum takes an export for a COLO replica.
     volatile boolean isWriteOnly;
 
@@ -164,6 +166,11 @@ final class SimulatedChild implements ChildSource, Abortable {
             case DEVICE -> Path.of(path + ".device");
             case EXPORT, SERVED -> null;
         };
+    }
+
+    @Override
+    public boolean isEncrypted() {
+        return isEncrypted;
     }
 
     @Override

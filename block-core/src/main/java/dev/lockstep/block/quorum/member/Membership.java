@@ -279,6 +279,7 @@ public final class Membership {
         ledger.mark(() -> {});
         store.refresh();
         store.linkServerFile();
+        store.dropChecksumsIfEncrypted();
     }
 
     private void forget(Voter voter, BlockException cause) {

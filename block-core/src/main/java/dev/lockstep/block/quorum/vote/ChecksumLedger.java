@@ -57,6 +57,10 @@ public final class ChecksumLedger {
         });
     }
 
+    void disable() {
+        ledger.update(() -> isEnabled = false);
+    }
+
     /// Returns the copies of the table, whether they are open or not.
     List<ChecksumCopy> copies() {
         List<ChecksumCopy> copies = new ArrayList<>();

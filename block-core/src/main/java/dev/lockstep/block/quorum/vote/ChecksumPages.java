@@ -6,6 +6,7 @@ import static dev.lockstep.block.quorum.vote.ChecksumTable.REGION_BYTES;
 import dev.lockstep.block.Budgets;
 import dev.lockstep.block.RangeSet;
 import dev.lockstep.block.RangeSet.Run;
+import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.checksum.ChecksumCache;
 import java.util.Arrays;
 import java.util.List;
@@ -296,6 +297,17 @@ final class ChecksumPages {
                 });
                 ledger.checks.uncheck(RangeSet.of(lost.first() * REGION_BYTES, lost.end() * REGION_BYTES));
             }
+        } finally {
+            writer.unlock();
+        }
+    }
+
+    /// Drops the changes, and erases the online copies with their logs.
+    void erase() {
+        writer.lock();
+        try {
+            close();
+            var _ = copies.run(copies.online(), 0, area -> area.zero(0, area.size(), WriteFlag.UNMAP));
         } finally {
             writer.unlock();
         }

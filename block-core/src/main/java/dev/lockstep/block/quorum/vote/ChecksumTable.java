@@ -75,6 +75,12 @@ public final class ChecksumTable {
         }
     }
 
+    /// Erases the online copies, and continues without checksums. No write may be in flight.
+    void erase() {
+        pages.erase();
+        ledger.checks.disable();
+    }
+
     /// Takes the checksums of the last writes before a crash from the log.
     public void replayLog(StateRecord crashed) {
         RangeSet unsettled = ledger.unsettled(0, ledger.size());

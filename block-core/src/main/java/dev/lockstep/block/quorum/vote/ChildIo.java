@@ -129,8 +129,8 @@ public final class ChildIo {
     public Ballot<Voter> hold(
             List<Voter> asked, int enough, Operation operation, long offset, long length, Ballot.Call<Voter> call) {
         boolean isGuarded = operation == Operation.WRITE && isRedundant();
-        Ballot<Voter> ballot = hold(
-                asked, enough, isGuarded ? (index, voter) -> voter.change(() -> call.run(index, voter)) : call);
+        Ballot<Voter> ballot =
+                hold(asked, enough, isGuarded ? (index, voter) -> voter.change(() -> call.run(index, voter)) : call);
         for (int index = 0; index < asked.size(); index++) {
             BlockException failure = ballot.failure(index);
             if (failure != null
@@ -380,6 +380,8 @@ public final class ChildIo {
         long reported = ExtentMaps.holeEnd(first, first + length, extents(asked, 0, first, length, true));
         return ledger.plainVoters(first, reported).size() > 1
                 ? reported
-                : Math.min(reported, checksums.dataRanges(first, reported).next(first).first());
+                : Math.min(
+                        reported,
+                        checksums.dataRanges(first, reported).next(first).first());
     }
 }

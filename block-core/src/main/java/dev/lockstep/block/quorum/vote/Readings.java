@@ -44,13 +44,21 @@ public final class Readings implements AutoCloseable {
     /// Reads a range. The others can time out once `enough` children have answered.
     public static Readings read(ChildIo io, List<Voter> asked, int enough, long offset, int length) {
         return read(
-                asked, offset, length, (_, _) -> {}, call -> io.hold(asked, enough, Operation.READ, offset, length, call));
+                asked,
+                offset,
+                length,
+                (_, _) -> {},
+                call -> io.hold(asked, enough, Operation.READ, offset, length, call));
     }
 
     /// Reads a range, and notes how long each child takes.
     static Readings timed(ChildIo io, List<Voter> asked, long offset, int length) {
         return read(
-                asked, offset, length, Voter::noteRead, call -> io.hold(asked, 0, Operation.READ, offset, length, call));
+                asked,
+                offset,
+                length,
+                Voter::noteRead,
+                call -> io.hold(asked, 0, Operation.READ, offset, length, call));
     }
 
     /// Reads one child, unless that is slow, and notes how long it takes.

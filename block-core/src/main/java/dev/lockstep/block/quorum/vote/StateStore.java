@@ -195,9 +195,20 @@ public final class StateStore {
                 own.holdsChecksums = true;
             }
             checksums.enableIfOpen();
+            dropChecksumsIfEncrypted();
             storedChanges = -1;
             flusher.flush();
             linkServerFile();
+        }
+    }
+
+    /// Erases the server's checksums once all children are encrypted, because they would reveal the plain text.
+    /// No write may be in flight.
+    public void dropChecksumsIfEncrypted() {
+        StateCopy own = server.copy;
+        if (isStarted() && checksums.isEnabled() && ledger.voters().stream().allMatch(it -> it.isEncrypted)) {
+            checksums.erase();
+            Stream.ofNullable(own).forEach(it -> it.holdsChecksums = false);
         }
     }
 
