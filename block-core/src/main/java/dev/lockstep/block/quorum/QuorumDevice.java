@@ -11,16 +11,13 @@ import dev.lockstep.block.RangeSet;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.file.BriefCalls;
 import dev.lockstep.block.file.ImageSite;
-import dev.lockstep.block.file.PageCache;
 import dev.lockstep.block.graph.ExportIdentity;
 import dev.lockstep.block.graph.Redundant;
 import dev.lockstep.block.graph.Resizable;
 import dev.lockstep.block.quorum.member.Membership;
 import dev.lockstep.block.quorum.member.QuorumSize;
-import dev.lockstep.block.quorum.state.Ballot;
 import dev.lockstep.block.quorum.state.LocalSite;
 import dev.lockstep.block.quorum.state.StateCopy;
-import dev.lockstep.block.quorum.vote.ChecksumUpdate;
 import dev.lockstep.block.quorum.vote.ChildIo;
 import dev.lockstep.block.quorum.vote.ChildSource;
 import dev.lockstep.block.quorum.vote.Comparison;
@@ -32,16 +29,12 @@ import dev.lockstep.block.quorum.vote.Voter;
 import java.nio.ByteBuffer;
 import java.nio.file.Path;
 import java.time.Duration;
-import java.util.HashMap;
-import java.util.HashSet;
 import java.util.List;
-import java.util.Map;
 import java.util.Optional;
 import java.util.OptionalLong;
 import java.util.Set;
 import java.util.UUID;
 import java.util.concurrent.atomic.AtomicBoolean;
-import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.Consumer;
 import java.util.function.Predicate;
 import java.util.function.UnaryOperator;
@@ -61,6 +54,7 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
     private final Ledger ledger;
     private final Membership membership;
     private final QuorumReader reader;
+    private final QuorumWriter writer;
     private final Repairer repairer;
     private final AtomicBoolean isClosed = new AtomicBoolean();
     private volatile @Nullable BlockException closeFailure;
@@ -104,6 +98,7 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
         ledger = io.ledger;
         membership = new Membership(io);
         reader = new QuorumReader(io, membership, options.readPattern(), settings.usualPolicy());
+        writer = new QuorumWriter(io, membership, reader, event -> this.listener.accept(event));
         repairer = new Repairer(io, membership, settings.usualPolicy());
         sizes = new QuorumSize(io, new AtomicBoolean());
         upkeep = new Upkeep(io, membership, repairer);
@@ -292,26 +287,7 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
         }
         upkeep.restoreChildren(_ -> repairs);
         admitChildren();
-        AtomicLong undecided = new AtomicLong();
-        Set<Voter> absent = new HashSet<>();
-        Map<Voter, Long> unsettled = new HashMap<>();
-        PageCache.bypassing(() -> repairer.repairAll(RangeSet.of(0, size()), policy, progress, it -> {
-            undecided.addAndGet(it.undecidedBytes());
-            absent.addAll(it.absentChildren());
-            ledger.voters().forEach(voter -> unsettled.merge(voter, it.unsettledBytes(voter), Long::sum));
-        }));
-        io.checksums.writeAll();
-        io.checksums.updateStaleCopies();
-        io.store.refresh();
-        if (!io.settings.writes()) {
-            unsettled.forEach((voter, bytes) -> voter.unsettledBytes = bytes);
-        }
-        absent.removeIf(it -> !it.isWorking());
-        if (!absent.isEmpty()) {
-            // The status no longer shows that these were left out.
-            throw io.invalid("%s did not answer during a part of the verification; run it again".formatted(absent));
-        }
-        return undecided.get();
+        return new Verification(io, repairer).run(policy, progress);
     }
 
     /// Prepares and overwrites a new child with the quorum's data, and then removes an old one. A failure keeps the old
@@ -404,56 +380,12 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
 
     @Override
     public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
-        int length = source.remaining();
-        // A child's call may outlive this one, and a guest may change its buffer between two children.
-        boolean copies = io.isRedundant();
-        ByteBuffer data = copies ? ChildIo.BUFFERS.take(length).put(source).flip() : source;
-        if (change(
-                        offset,
-                        length,
-                        data.slice(),
-                        flags,
-                        (_, child) -> child.gate().write(offset, data.duplicate(), flags))
-                && copies) {
-            ChildIo.BUFFERS.release(data);
-        }
-        source.position(source.limit());
+        writer.write(offset, source, flags);
     }
 
-    /// Ignores `FAST`: a child that declined would no longer match the others.
     @Override
     public void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
-        Set<WriteFlag> all = WriteFlag.without(flags, WriteFlag.FAST);
-        boolean _ =
-                change(offset, length, null, flags, (_, child) -> child.gate().zero(offset, length, all));
-    }
-
-    /// Runs [ChildIo#change], and repeats it if a child has reconnected meanwhile.
-    ///
-    /// @param data null for zeroes
-    private boolean change(
-            long offset, long length, @Nullable ByteBuffer data, Set<WriteFlag> flags, Ballot.Call<Voter> call)
-            throws BlockException {
-        io.checksums.makeRoom();
-        for (int retries = 0; ; retries++) {
-            long reconnections = io.reconnections();
-            boolean isLast = retries >= ledger.all().size() || !io.isRedundant();
-            boolean hasSpare = membership.followChildren();
-            try (var _ = io.lockBlocks(offset, length)) {
-                ChecksumUpdate update = io.checksums.isEnabled()
-                        ? ChecksumUpdate.of(io.checksums, offset, length, data, reader::checkedBlock)
-                        : ChecksumUpdate.NONE;
-                boolean isFree = io.change(offset, length, flags.contains(WriteFlag.FUA), update, call);
-                if (isLast || io.reconnections() == reconnections) {
-                    return isFree && retries == 0;
-                }
-            } catch (BlockException e) {
-                if (isLast || (!hasSpare && io.reconnections() == reconnections)) {
-                    listener.accept(new QuorumEvent.Failure(io.name, offset, length));
-                    throw e;
-                }
-            }
-        }
+        writer.zero(offset, length, flags);
     }
 
     @Override
@@ -463,11 +395,7 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
 
     @Override
     public void flush() throws BlockException {
-        boolean _ = membership.followChildren();
-        io.flush();
-        // The state beside an export that has just reconnected is out of reach until that child is admitted again.
-        boolean _ = membership.followChildren();
-        io.store.storeSize();
+        writer.flush();
     }
 
     @Override

@@ -7,21 +7,14 @@ import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.Polling;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.RangeSet;
-import dev.lockstep.block.WriteFlag;
-import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.Flusher;
-import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.intent.WriteIntentBitmap;
 import dev.lockstep.block.intent.WriteIntentFile;
-import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.block.quorum.state.Ballot;
 import dev.lockstep.block.quorum.state.StateCopy;
 import dev.lockstep.block.quorum.state.StateExtension;
-import dev.lockstep.block.quorum.state.StateLayout;
 import dev.lockstep.block.quorum.state.StateRecord;
-import java.nio.ByteBuffer;
-import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Objects;
@@ -39,8 +32,6 @@ public final class StateStore {
     /// How far the disk can grow within the bitmap. After a crash, everything beyond counts as marked.
     private static final long GROWTH_BYTES = 1L << 40;
 
-    private static final int PAGE_BYTES = 4096;
-
     private final Settings settings;
     private final Ledger ledger;
     private final ChecksumTable checksums;
@@ -57,7 +48,7 @@ public final class StateStore {
     /// The file that the option `state` names.
     public final @Nullable StateCopy named;
 
-    private volatile @Nullable Bitmap bitmap;
+    private volatile @Nullable BitmapImage bitmap;
 
     /// The last record that was loaded or written.
     private volatile StateRecord last = new StateRecord(
@@ -90,38 +81,6 @@ public final class StateStore {
         this.checksums = checksums;
         this.server = server;
         named = server.isNamed ? server.copy : null;
-    }
-
-    /// The bitmap's file in memory. A flush copies its changes to the state files.
-    private final class Bitmap extends FilterDevice {
-        private final long diskBytes;
-        private final ClusterBitmap changedPages;
-        private final WriteIntentBitmap intents;
-
-        Bitmap(long diskBytes) throws BlockException {
-            super(new MemoryDevice(WriteIntentFile.fileBytes(diskBytes)));
-            this.diskBytes = diskBytes;
-            changedPages = new ClusterBitmap(child.size() / PAGE_BYTES);
-            // This device does not fail, so the bitmap never disables itself or deletes a file.
-            intents = new WriteIntentBitmap(Path.of(""), WriteIntentFile.open(this, diskBytes), diskBytes, _ -> {});
-        }
-
-        @Override
-        public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
-            child.write(offset, source, flags);
-            changedPages.set(offset / PAGE_BYTES);
-        }
-
-        @Override
-        public boolean writeNow(long offset, ByteBuffer source) {
-            return false;
-        }
-
-        /// A write proceeds without its mark, which protects no acknowledged write.
-        @Override
-        public void flush() {
-            boolean _ = isStarted() && trySync();
-        }
     }
 
     public StateRecord last() {
@@ -218,9 +177,11 @@ public final class StateStore {
     }
 
     private void openCopies() throws BlockException {
-        Bitmap started = bitmap;
+        BitmapImage started = bitmap;
         if (started == null) {
-            started = new Bitmap((ledger.size() / GROWTH_BYTES + 2) * GROWTH_BYTES);
+            started = new BitmapImage((ledger.size() / GROWTH_BYTES + 2) * GROWTH_BYTES, () -> {
+                boolean _ = isStarted() && trySync();
+            });
             long sequence = (StateRecord.starts(last.sequence()) + 1) << Integer.SIZE;
             last = ledger.record(last.quorum(), sequence, true, started.diskBytes, last.history(), last.minority());
             started.intents.settle(last.baseline());
@@ -327,7 +288,7 @@ public final class StateStore {
     /// Stores the marks of the ledger, and durably marks a range that is about to be written.
     void intend(long offset, long length) throws BlockException {
         storeMarks();
-        Bitmap started = bitmap;
+        BitmapImage started = bitmap;
         if (started != null && offset < started.diskBytes) {
             started.intents.mark(offset, Math.min(length, started.diskBytes - offset));
         }
@@ -335,7 +296,7 @@ public final class StateStore {
 
     /// Returns once all missed writes that the ledger has recorded so far are stored.
     public void storeMarks() throws BlockException {
-        Bitmap started = bitmap;
+        BitmapImage started = bitmap;
         if (started != null && storedMarks < ledger.marks() && !trySync()) {
             reopenCopies(started);
             flusher.flush();
@@ -354,7 +315,7 @@ public final class StateStore {
     /// Stores any change, and brings failed or deleted files up to date.
     public void refresh() {
         unclosed.forEach(this::close);
-        Bitmap started = bitmap;
+        BitmapImage started = bitmap;
         if (started == null) {
             return;
         }
@@ -375,7 +336,7 @@ public final class StateStore {
     /// call. After writes, it also advances the sequence number, which shows a child whose host is later rolled
     /// back to a snapshot.
     public void sweep(RangeLock locks) throws BlockException {
-        Bitmap started = bitmap;
+        BitmapImage started = bitmap;
         if (started == null) {
             return;
         }
@@ -404,7 +365,7 @@ public final class StateStore {
         return isDurable && storedMarks >= ledger.marks() && storedChanges >= ledger.checks.neededChanges();
     }
 
-    private void reopenCopies(Bitmap started) {
+    private void reopenCopies(BitmapImage started) {
         if (isClosed || isRepairing.getAndSet(true)) {
             return;
         }
@@ -471,7 +432,7 @@ public final class StateStore {
         if (isClosed) {
             throw new BlockException(Kind.GONE, "the quorum is closed");
         }
-        Bitmap started = Objects.requireNonNull(bitmap);
+        BitmapImage started = Objects.requireNonNull(bitmap);
         List<StateCopy> all = copies();
         List<StateCopy> online = all.stream().filter(StateCopy::isOnline).toList();
         boolean isWhole = online.stream().anyMatch(copy -> !copy.isCurrent);
@@ -479,14 +440,7 @@ public final class StateStore {
         long changes = ledger.changes();
         long size = ledger.size();
         StateRecord record = isWhole || changes != storedChanges ? nextRecord() : null;
-        ClusterBitmap changed = started.changedPages;
-        long first = isWhole ? 0 : changed.nextSet(0) % changed.size();
-        long end = isWhole ? changed.size() : first + 1;
-        for (long page = changed.nextSet(first); page < changed.size(); page = changed.nextSet(page + 1)) {
-            changed.clear(page);
-            end = Math.max(end, page + 1);
-        }
-        ByteBuffer pages = StateLayout.read(started, first * PAGE_BYTES, Math.toIntExact((end - first) * PAGE_BYTES));
+        BitmapImage.Pages pages = started.takeChanges(isWhole);
         int required = countCopies(all);
         Ballot<StateCopy> ballot = Ballot.hold(
                 online,
@@ -497,7 +451,7 @@ public final class StateStore {
                         .isPresent(),
                 (_, copy) -> {
                     long self = childOf(copy).map(it -> it.id).orElse(server.id);
-                    copy.write(record, self, copy.equals(server.copy), first * PAGE_BYTES, pages);
+                    copy.write(record, self, copy.equals(server.copy), pages.offset(), pages.bytes());
                 });
         for (int index = 0; index < online.size(); index++) {
             BlockException failure = ballot.failure(index);
