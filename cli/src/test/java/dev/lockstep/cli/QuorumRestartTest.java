@@ -217,21 +217,39 @@ class QuorumRestartTest {
         assertArrayEquals(data, read("c"));
     }
 
-    @Test
-    void a_set_that_is_restored_from_before_a_replacement_keeps_its_data() throws IOException {
+    @ParameterizedTest
+    @ValueSource(strings = {"c", "e"})
+    void a_set_that_is_restored_from_before_a_replacement_keeps_its_data(String third) throws IOException {
+        if (!third.equals("c")) {
+            expect(0, "", "quorum replace " + NAME + " @c @" + third);
+        }
+        String name = "quorum:2/3:@a:@b:@" + third;
         Map<String, byte[]> backup = new HashMap<>();
-        for (String file : List.of("a", "b", "c", "a.quorum", "b.quorum", "c.quorum")) {
+        for (String file : List.of("a", "b", third, "a.quorum", "b.quorum", third + ".quorum")) {
             backup.put(file, read(file));
         }
-        expect(0, "", "quorum replace " + NAME + " @b @d");
-        expect(0, "", "io -f raw -c write\t0\t4k " + NAME);
+        expect(0, "", "quorum replace " + name + " @b @d");
+        expect(0, "", "io -f raw -c write\t0\t4k " + name);
 
         for (var file : backup.entrySet()) {
             Files.write(directory.resolve(file.getKey()), file.getValue());
         }
 
-        expect(0, "\"" + NAME + "\"", "quorum verify --repair --json " + NAME);
+        expect(0, "\"" + name + "\"", "quorum verify --repair --json " + name);
         assertArrayEquals(data, read("a"));
+    }
+
+    @Test
+    void a_child_of_a_mirror_that_has_missed_a_replacement_is_not_taken_for_restored() throws IOException {
+        String mirror = "quorum:1/2:@x:@y";
+        expect(0, "", "copy @source " + mirror);
+        expect(0, "", "quorum replace " + mirror + " @y @d");
+        Files.move(directory.resolve("x"), directory.resolve("away"));
+        expect(0, "", "io -f raw -c write\t-P9\t0\t4k " + mirror);
+        expect(0, "", "quorum replace " + mirror + " @d @e");
+        Files.move(directory.resolve("away"), directory.resolve("x"));
+
+        expect(0, "", "io -f raw -c read\t-P9\t0\t4k " + mirror);
     }
 
     @Test

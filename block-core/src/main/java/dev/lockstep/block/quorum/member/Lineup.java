@@ -128,17 +128,13 @@ final class Lineup {
         return children;
     }
 
-    /// Whether the given children have been restored together from before a replacement. A majority of them has stored
-    /// each new child, so otherwise one of their states lists it.
+    /// Whether the given children have been restored together from before a replacement. Some of them have stored the
+    /// first new child after them, so otherwise one of their states lists a child that is not given.
     private boolean isRestored(StateRecord record) {
         List<StateRecord> theirs = Arrival.readLocalRecords(io, given);
-        List<Long> known = theirs.stream()
-                .flatMap(it -> it.children().stream())
-                .map(StateRecord.Entry::id)
-                .toList();
-        return theirs.size() == given.size()
-                && namesMember(record)
-                && record.extension().successions().stream().noneMatch(it -> known.contains(it.id()));
+        boolean listOnlyGiven =
+                theirs.stream().allMatch(own -> own.children().stream().allMatch(it -> isGiven(own, it.id())));
+        return theirs.size() == given.size() && namesMember(record) && listOnlyGiven;
     }
 
     private boolean isPreferred(Voter child) {
