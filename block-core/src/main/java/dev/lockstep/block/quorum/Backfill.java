@@ -24,6 +24,9 @@ final class Backfill {
     /// What was unchecked when the latest pass began, and still is. Another pass there needs other working children.
     private RangeSet attempted = new RangeSet();
 
+    /// The steps during which a child has failed.
+    private final RangeSet interrupted = new RangeSet();
+
     /// The number of working children when the latest pass began.
     private int workingChildren;
 
@@ -53,7 +56,12 @@ final class Backfill {
             if (!mayContinue.getAsBoolean()) {
                 return true;
             }
-            step(pending.next(cursor));
+            Run range = pending.next(cursor);
+            step(range);
+            if (ledger.working().size() < working) {
+                retryOnce(RangeSet.of(range.first(), cursor));
+                return false;
+            }
         }
         cursor = 0;
         repairOutvoted();
@@ -68,6 +76,13 @@ final class Backfill {
         if (io.requests.sum() != requests) {
             LockSupport.parkNanos(Math.min(System.nanoTime() - began, PAUSE_NANOS_MAX));
         }
+    }
+
+    /// Leaves a step that has lost a child to another pass. A second loss there may be a sector at which the drive
+    /// hangs, and further attempts would stall the clients again and again.
+    private void retryOnce(RangeSet step) {
+        attempted.removeAll(step.without(interrupted));
+        interrupted.addAll(step);
     }
 
     private RangeSet damagedBlocks() {

@@ -302,6 +302,19 @@ class ChecksumTest extends AdmissionFixture {
     }
 
     @Test
+    void the_backfill_returns_to_a_range_that_a_child_has_failed_to_read() throws IOException {
+        create(FILE, SERVED);
+        children.forEach(it -> it.image.rot(0, data(1)));
+        start(ONE);
+        children.getLast().isCutOff = true;
+        boolean _ = quorum.upkeep.backfill.run(() -> true);
+        children.getLast().isCutOff = false;
+        finishUpkeep();
+
+        assertEquals(0, quorum.uncheckedBytes().orElseThrow());
+    }
+
+    @Test
     void one_wrong_checksum_has_the_others_corrected_while_all_children_work() throws IOException {
         startAndWrite(ONE, FILE, SERVED);
         for (int offset : List.of(MIDDLE, FAR)) {
