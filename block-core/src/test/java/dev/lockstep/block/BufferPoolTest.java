@@ -1,8 +1,9 @@
 package dev.lockstep.block;
 
-import static org.junit.jupiter.api.Assertions.assertNotSame;
+import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertSame;
 
+import java.lang.ref.WeakReference;
 import java.nio.ByteBuffer;
 import org.junit.jupiter.api.Test;
 
@@ -11,16 +12,34 @@ class BufferPoolTest {
     void a_full_pool_drops_a_large_buffer_to_keep_a_small_one() {
         BufferPool pool = new BufferPool();
         int largeBytes = (int) Long.highestOneBit(Budgets.IDLE_BUFFERS);
-        ByteBuffer large = pool.take(largeBytes);
         ByteBuffer small = pool.take(4096);
-        pool.release(large);
+        WeakReference<ByteBuffer> large = takeAndRelease(pool, largeBytes);
         for (long kept = largeBytes; kept < Budgets.IDLE_BUFFERS; kept += 8192) {
             pool.release(CopyBuffers.allocate(8192));
         }
 
         pool.release(small);
 
+        await().until(() -> {
+            System.gc();
+            return large.get() == null;
+        });
         assertSame(small, pool.take(4096));
-        assertNotSame(large, pool.take(largeBytes));
+    }
+
+    @Test
+    void a_dropped_buffer_is_reused_until_it_is_collected() {
+        BufferPool pool = new BufferPool();
+        int bytes = (int) Budgets.IDLE_BUFFERS + 1;
+        ByteBuffer dropped = pool.take(bytes);
+        pool.release(dropped);
+
+        assertSame(dropped, pool.take(bytes));
+    }
+
+    private static WeakReference<ByteBuffer> takeAndRelease(BufferPool pool, int bytes) {
+        ByteBuffer buffer = pool.take(bytes);
+        pool.release(buffer);
+        return new WeakReference<>(buffer);
     }
 }
