@@ -5,6 +5,7 @@ import static dev.lockstep.block.Units.SECTOR_BYTES;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.RangeSet;
 import dev.lockstep.block.RangeSet.Run;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.quorum.member.Arrival;
@@ -157,8 +158,14 @@ final class Upkeep {
 
     /// Compares the damaged ranges again. A repair may have failed while its drive did, or no request has tried one.
     private void repairDamage() throws BlockException {
+        Progress untilStopped = (_, _) -> {
+            if (stopped.getCount() == 0) {
+                throw new BlockException(Kind.GONE, "the quorum is being closed");
+            }
+        };
         for (Voter voter : ledger.working()) {
-            long _ = repairer.repairAll(ledger.query(() -> voter.damaged.within(0, ledger.size())), repairer.usual);
+            RangeSet damaged = ledger.query(() -> voter.damaged.within(0, ledger.size()));
+            repairer.repairAll(damaged, repairer.usual, untilStopped, _ -> {});
         }
     }
 
