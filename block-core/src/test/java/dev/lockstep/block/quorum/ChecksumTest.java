@@ -95,6 +95,21 @@ class ChecksumTest extends AdmissionFixture {
     }
 
     @Test
+    void the_zeroes_of_a_flushed_growth_keep_their_checksums_in_a_crash() throws IOException {
+        create(FILE, FILE);
+        children.forEach(it -> it.isResizable = true);
+        start(ONE);
+        finishUpkeep();
+        quorum.grow(SIZE + 2 * BYTES);
+        write(SIZE, 2);
+        kill();
+        rot(0, SIZE + BYTES);
+        start(ONE);
+
+        assertEquals(0, read(SIZE + BYTES));
+    }
+
+    @Test
     void one_child_with_its_checksum_outweighs_two_that_agree() throws IOException {
         startAndWrite(TWO, FILE, FILE, FILE);
         children.subList(0, 2).forEach(it -> it.image.rot(MIDDLE, data(9)));

@@ -8,6 +8,7 @@ import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Resizable;
 import dev.lockstep.block.quorum.state.Ballot;
+import dev.lockstep.block.quorum.state.StateRecord;
 import dev.lockstep.block.quorum.vote.ChildIo;
 import dev.lockstep.block.quorum.vote.FaultListener.Operation;
 import dev.lockstep.block.quorum.vote.Voter;
@@ -58,7 +59,7 @@ public record QuorumSize(ChildIo io, AtomicBoolean hasKeptSurplus) {
             io.ledger.unsettle(RangeSet.of(before, bytes));
             io.onFault.run();
         } else if (bytes > before) {
-            io.checksums.record(before, bytes, null);
+            io.checksums.recordGrowth(StateRecord.starts(io.store.last().sequence()), before, bytes);
         }
     }
 

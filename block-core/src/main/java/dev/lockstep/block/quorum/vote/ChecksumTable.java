@@ -46,7 +46,8 @@ public final class ChecksumTable {
     private final ChecksumLog log;
     private final AtomicBoolean hasCorrected = new AtomicBoolean();
 
-    /// The bytes that are unchecked only because of the crash before this start. The set is never modified.
+    /// The bytes whose checksums were valid, or in the log, at the crash before this start.
+    /// The set is never modified.
     private volatile RangeSet validBeforeCrash = new RangeSet();
 
     ChecksumTable(Settings settings, Ledger ledger) {
@@ -85,23 +86,25 @@ public final class ChecksumTable {
     public void replayLog(StateRecord crashed) {
         RangeSet unsettled = ledger.unsettled(0, ledger.size());
         if (isEnabled() && !unsettled.isEmpty()) {
-            log.read(StateRecord.starts(crashed.sequence())).forEach(it -> replay(it, unsettled));
             RangeSet valid = unsettled.without(crashed.extension().unchecked());
+            log.read(StateRecord.starts(crashed.sequence())).forEach(it -> valid.addAll(replay(it, unsettled)));
             copies.lostPages().runs().forEach(it -> valid.remove(it.first() * REGION_BYTES, it.end() * REGION_BYTES));
             validBeforeCrash = valid;
         }
     }
 
-    private void replay(ChecksumLog.Entry entry, RangeSet unsettled) {
+    /// Applies an entry within the unsettled ranges, and returns the bytes whose checksums it has set.
+    private RangeSet replay(ChecksumLog.Entry entry, RangeSet unsettled) {
         long first = entry.block() * BLOCK_BYTES;
-        long end = first + (long) Math.max(0, entry.count()) * BLOCK_BYTES;
-        for (Run run : unsettled.within(first, end).runs()) {
+        RangeSet ranges = unsettled.within(first, first + (long) Math.max(0, entry.count()) * BLOCK_BYTES);
+        for (Run run : ranges.runs()) {
             if (entry.checksum() == 0) {
                 pages.zero(run.first() / BLOCK_BYTES, Math.ceilDiv(run.end(), BLOCK_BYTES));
             } else {
                 pages.put(entry.block(), new int[] {entry.checksum()});
             }
         }
+        return ranges;
     }
 
     /// Whether the stored checksum of an unchecked block may break a tie. One that was never computed is 0, as that
@@ -204,6 +207,16 @@ public final class ChecksumTable {
         ledger.checks.checkWritten(
                 update.known().first() * BLOCK_BYTES, update.known().end() * BLOCK_BYTES);
         update.unknown().forEach(it -> ledger.checks.uncheck(RangeSet.of(it * BLOCK_BYTES, (it + 1) * BLOCK_BYTES)));
+    }
+
+    /// Sets the checksums of a range of zeroes that has been added to the disk, and adds them to the log.
+    ///
+    /// @param start the number of the quorum's start
+    public void recordGrowth(long start, long first, long end) {
+        if (isEnabled()) {
+            log.appendZeroed(start, innerBlocks(first, end));
+        }
+        record(first, end, null);
     }
 
     /// Sets the checksums of the whole blocks in a range whose data is known to be right.
