@@ -19,7 +19,6 @@ import dev.lockstep.block.overlay.BufferOverlay;
 import dev.lockstep.block.overlay.BufferStore;
 import dev.lockstep.block.overlay.ByteBudget;
 import dev.lockstep.block.quorum.QuorumDevice;
-import dev.lockstep.image.switches.QuorumNotes;
 import java.io.Flushable;
 import java.io.IOException;
 import java.util.ArrayDeque;

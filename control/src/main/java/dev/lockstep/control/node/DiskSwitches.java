@@ -14,11 +14,11 @@ import dev.lockstep.block.open.Options;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.control.command.Drain;
 import dev.lockstep.control.lookup.NodeNames;
+import dev.lockstep.image.QuorumNotes;
 import dev.lockstep.image.ReplicatedDisk;
 import dev.lockstep.image.switches.DiskRecords;
 import dev.lockstep.image.switches.ImagePlace;
 import dev.lockstep.image.switches.NamedImage;
-import dev.lockstep.image.switches.QuorumNotes;
 import dev.lockstep.image.switches.ReplicaState;
 import dev.lockstep.image.switches.SwitchRecord;
 import dev.lockstep.image.switches.SwitchRecord.Current;
@@ -245,7 +245,7 @@ public final class DiskSwitches implements SwitchRecorder {
                     for (QuorumNotes notes :
                             now.readOnly() ? List.<QuorumNotes>of() : leftQuorums(old, top, replaced)) {
                         left.add(notes);
-                        notes.write(now.place());
+                        notes.write(now.place().given());
                     }
                     reached.add(QuorumNotes.of(graph, top));
                     commit(old, disk);

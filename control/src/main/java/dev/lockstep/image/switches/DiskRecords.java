@@ -4,6 +4,7 @@ import dev.lockstep.block.file.ImageFiles;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.block.open.Registry;
 import dev.lockstep.image.BaseRule;
+import dev.lockstep.image.QuorumNotes;
 import dev.lockstep.image.switches.SwitchRecord.Current;
 import java.io.File;
 import java.io.IOException;

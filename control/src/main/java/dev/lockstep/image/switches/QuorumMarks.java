@@ -3,6 +3,7 @@ package dev.lockstep.image.switches;
 import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.SideFiles;
+import dev.lockstep.image.QuorumNotes;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;

@@ -1,4 +1,4 @@
-package dev.lockstep.image.switches;
+package dev.lockstep.image;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
@@ -16,7 +16,7 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.stream.Stream;
 
-/// The notes in the states of an image's quorums, which show that a disk has left them. Unlike a [SwitchRecord], a note
+/// The notes in the states of an image's quorums, which show that a disk has left them. Unlike a switch record, a note
 /// is found on any host and under any names of the children. No server follows it.
 public record QuorumNotes(List<QuorumDevice> quorums) {
     /// Finds the quorums that store an image, without those of its backing images.
@@ -51,10 +51,12 @@ public record QuorumNotes(List<QuorumDevice> quorums) {
     }
 
     /// Stores durably that the disk's later writes go to an image on this host.
-    public void write(ImagePlace current) throws IOException {
+    ///
+    /// @param name the image's name; empty if it has none
+    public void write(String name) throws IOException {
         for (QuorumDevice quorum : quorums) {
             String host = Files.readString(Path.of("/proc/sys/kernel/hostname")).strip();
-            String image = current.given().isEmpty() ? "a temporary node" : current.given();
+            String image = name.isEmpty() ? "a temporary node" : name;
             quorum.setSwitchedTo("%s on host %s".formatted(image, host));
         }
     }
