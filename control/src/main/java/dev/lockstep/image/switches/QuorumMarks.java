@@ -3,7 +3,6 @@ package dev.lockstep.image.switches;
 import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.SideFiles;
-import dev.lockstep.image.QuorumNotes;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -13,7 +12,7 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.LoggerFactory;
 import tools.jackson.databind.JsonNode;
 
-/// The copies of a quorum's record that release 0.2.0-beta8 has put beside its children, in place of [QuorumNotes].
+/// The copies of a quorum's record that release 0.2.0-beta8 has put beside its children, in place of a note.
 /// They are only read and deleted.
 record QuorumMarks(SwitchStore store, ImagePlace quorum) {
     static final String SUFFIX = ".quorum.switched";
