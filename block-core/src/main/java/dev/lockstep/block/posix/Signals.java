@@ -52,11 +52,6 @@ public final class Signals {
         }
     }
 
-    /// Sends a signal to this process.
-    public static void sendToProcess(int signal) {
-        int _ = Libc.call("kill", Libc.call("getpid"), signal);
-    }
-
     /// Waits for one of these signals and returns it. Occupies a platform thread.
     public static int await(int... signals) {
         try (Arena arena = Arena.ofConfined()) {

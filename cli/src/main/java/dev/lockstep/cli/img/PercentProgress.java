@@ -44,9 +44,6 @@ final class PercentProgress implements AutoCloseable {
     private void reportOnSignal() {
         while (Signals.isBlocked(Signals.USR1)) {
             int _ = Signals.await(Signals.USR1);
-            if (ended.getCount() == 0) {
-                return;
-            }
             System.err.printf("    (%3.2f/100%%)%n", percent());
         }
     }
@@ -67,18 +64,14 @@ final class PercentProgress implements AutoCloseable {
 
     @Override
     public void close() {
-        ended.countDown();
-        if (!wanted && Signals.isBlocked(Signals.USR1)) {
-            // The JVM delays its exit by 0.3 s for a thread that is in a native call.
-            Signals.sendToProcess(Signals.USR1);
+        if (!wanted) {
+            return;
         }
+        ended.countDown();
         try {
             thread.join();
         } catch (InterruptedException _) {
             Thread.currentThread().interrupt();
-        }
-        if (!wanted) {
-            return;
         }
         if (complete) {
             print(WHOLE);
