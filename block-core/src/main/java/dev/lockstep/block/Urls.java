@@ -105,7 +105,7 @@ public final class Urls {
         String hidden = text;
         if (text.contains("://")) {
             hidden = hidden.replaceAll("(?i)(https?://)(?:[^/\\s\"]*|[^/\\s\":\\[]+:(?!\\d+/)[^\\s\"]*)@", "$1***@")
-                    .replaceAll("(?i)(https?://[^?\"'\\n]{1,2048}+\\?)[^\\s\"]*[^\\s\"':;,.)\\\\]", "$1***");
+                    .replaceAll("(?i)(https?://[^?\"'\\n]{1,2048}+\\?)[^\\s\"]*[^\\s\"'`:;,.)\\\\]", "$1***");
         }
         if (text.contains("rbd:")) {
             hidden = hidden.replaceAll("(:key=)[^:,\\s\"']*", "$1***");

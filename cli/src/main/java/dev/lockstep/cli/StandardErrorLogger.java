@@ -1,9 +1,10 @@
 package dev.lockstep.cli;
 
+import dev.lockstep.block.text.ControlCharacters;
 import dev.lockstep.cli.common.Log;
 import dev.lockstep.cli.common.Timestamps;
 import java.io.PrintWriter;
-import java.io.StringWriter;
+import java.io.Writer;
 import java.time.Instant;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Marker;
@@ -62,17 +63,25 @@ final class StandardErrorLogger extends LegacyAbstractLogger {
             Object @Nullable [] arguments,
             @Nullable Throwable thrown) {
         Thread thread = Thread.currentThread();
-        StringBuilder text = new StringBuilder("%s [%s] %s %s - %s\n"
+        String line = "%s [%s] %s %s - %s"
                 .formatted(
                         Timestamps.format(Instant.now()),
                         thread.getName().isEmpty() ? "thread-" + thread.threadId() : thread.getName(),
                         level,
                         shortName,
-                        MessageFormatter.basicArrayFormat(message, arguments)));
+                        MessageFormatter.basicArrayFormat(message, arguments));
+        StringBuilder text = new StringBuilder(ControlCharacters.escape(line)).append('\n');
         if (thrown != null) {
-            StringWriter trace = new StringWriter();
-            thrown.printStackTrace(new PrintWriter(trace));
-            text.append(trace);
+            thrown.printStackTrace(new PrintWriter(Writer.nullWriter()) {
+                /// Receives each line of the trace, which is indented with tabs.
+                @Override
+                public void println(@Nullable Object traced) {
+                    String whole = String.valueOf(traced);
+                    String rest = whole.stripLeading();
+                    text.repeat('\t', whole.length() - rest.length());
+                    text.append(ControlCharacters.escape(rest)).append('\n');
+                }
+            });
         }
         Log.write(text.toString());
     }

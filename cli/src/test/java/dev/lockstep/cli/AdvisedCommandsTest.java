@@ -115,6 +115,20 @@ class AdvisedCommandsTest {
         assertTrue(commands > 200, "the messages were not found");
     }
 
+    @Test
+    void no_message_puts_its_own_quotes_around_a_word_of_a_command() throws IOException {
+        Pattern quotedByHand = Pattern.compile("(lockstep [a-z][^`.;:]*|--[a-z-]+ )'%(\\d\\$)?s'(`|$)");
+        List<String> found = new ArrayList<>();
+        for (Path file : productFiles()) {
+            if (file.toString().endsWith(".java")) {
+                literals(Files.readString(file)).stream()
+                        .filter(quotedByHand.asPredicate())
+                        .forEach(found::add);
+            }
+        }
+        assertEquals(List.of(), found, "use ShellWords.quoted");
+    }
+
     @ParameterizedTest
     @ValueSource(
             strings = {

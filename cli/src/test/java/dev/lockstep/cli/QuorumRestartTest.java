@@ -280,7 +280,7 @@ class QuorumRestartTest {
         String write = "io -f raw -c write\t0\t4k " + device;
         String error = new CommandRunner(directory).expect(1, "one child of a quorum", write);
 
-        Files.delete(Path.of(error.replaceFirst("(?s).*delete its state file '([^']*)'.*", "$1")));
+        Files.delete(Path.of(error.replaceFirst("(?s).*delete its state file (\\S*).*", "$1")));
         expect(0, "", write);
     }
 

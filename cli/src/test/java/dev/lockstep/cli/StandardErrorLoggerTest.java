@@ -39,12 +39,27 @@ class StandardErrorLoggerTest {
         assertTrue(logged(first).contains("CIRCULAR REFERENCE"));
     }
 
+    @Test
+    void a_name_starts_no_line_in_a_message_or_a_stack_trace() {
+        String name = "a\nERROR forged\r\u001b";
+
+        String log = logged("cannot open " + name, new IOException(name, new IOException(name)));
+
+        for (String before : List.of("Job - cannot open ", "\njava.io.IOException: ", "by: java.io.IOException: ")) {
+            assertTrue(log.contains(before + "a\\nERROR forged\\015\\033\n"), log);
+        }
+    }
+
     private static String logged(Throwable thrown) {
+        return logged("cannot finish", thrown);
+    }
+
+    private static String logged(String message, Throwable thrown) {
         ByteArrayOutputStream bytes = new ByteArrayOutputStream();
         PrintStream before = System.err;
         System.setErr(new PrintStream(bytes, true, UTF_8));
         try {
-            new StandardErrorLogger("dev.lockstep.Job").error("cannot finish", thrown);
+            new StandardErrorLogger("dev.lockstep.Job").error(message, thrown);
         } finally {
             System.setErr(before);
         }

@@ -16,6 +16,7 @@ import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.block.open.Referrer;
+import dev.lockstep.block.text.ShellWords;
 import dev.lockstep.image.OverlayList.Entry;
 import dev.lockstep.image.OverlayList.Protects;
 import java.io.File;
@@ -51,12 +52,13 @@ public final class BaseRule {
             String base = found.getFirst().list().base();
             String named = String.join(", ", files.subList(0, Math.min(files.size(), NAMED_MAX)))
                     + (files.size() > NAMED_MAX ? " and %d more".formatted(files.size() - NAMED_MAX) : "");
+            String shown = base.startsWith("/") ? base : "BASE";
             throw new BlockException(
                     Kind.INVALID,
                     ("cannot write %s: it is the backing file of %s, whose data would change. Delete each overlay, or"
                                     + " make it standalone with `lockstep img rebase -b '' OVERLAY`. To write the base"
-                                    + " regardless, first run: lockstep img release '%1$s'")
-                            .formatted(base.startsWith("/") ? base : "BASE", named));
+                                    + " regardless, first run: lockstep img release %3$s")
+                            .formatted(shown, named, ShellWords.quoted(shown)));
         }
     }
 

@@ -5,6 +5,7 @@ import dev.lockstep.block.open.Formats;
 import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
+import dev.lockstep.block.text.ShellWords;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
 import java.io.IOException;
@@ -151,9 +152,8 @@ public final class ImageText {
             case "rbd" -> Options.EMPTY.with("driver", "rbd").with("filename", text);
             case "null-co", "null-aio" -> Options.EMPTY.with("driver", protocol);
             default ->
-                throw new IllegalArgumentException(
-                        "unknown protocol '%s' in '%s'; for a file with that name, write ./%s"
-                                .formatted(protocol, text, text));
+                throw new IllegalArgumentException("unknown protocol '%s' in '%s'; for a file with that name, write %s"
+                        .formatted(protocol, text, ShellWords.quoted("./" + text)));
         };
     }
 

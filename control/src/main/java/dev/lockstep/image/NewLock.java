@@ -8,6 +8,7 @@ import dev.lockstep.block.crypto.Hashes;
 import dev.lockstep.block.luks.LuksKind;
 import dev.lockstep.block.luks.LuksLock;
 import dev.lockstep.block.open.OptionReader;
+import dev.lockstep.block.text.ShellWords;
 import java.nio.ByteBuffer;
 import java.time.Duration;
 
@@ -34,8 +35,8 @@ public record NewLock(String secret, LuksLock lock) {
     static byte[] password(OptionReader options, String secret, UserObjects objects) throws BlockException {
         byte[] password = objects.findSecret(secret);
         if (password == null) {
-            throw options.invalid(
-                    "there is no secret '%s': add --object secret,id=%s,file=FILE".formatted(secret, secret));
+            throw options.invalid("there is no secret '%s': add --object secret,id=%s,file=FILE"
+                    .formatted(secret, ShellWords.quoted(secret)));
         }
         return password;
     }

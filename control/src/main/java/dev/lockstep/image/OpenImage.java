@@ -160,12 +160,12 @@ public final class OpenImage implements AutoCloseable {
     }
 
     private static void warn(String file) {
-        System.err.print("""
+        System.err.printf("""
             WARNING: Image format was not specified for '%s' and probing guessed raw.
                      Automatically detecting the format is dangerous for raw images,\
              write operations on block 0 will be restricted.
                      Specify the 'raw' format explicitly to remove the restrictions.
-            """.formatted(file));
+            """, file);
     }
 
     /// Transfers the nodes to the graph, whose owner closes them. [#close] then only disconnects

@@ -7,6 +7,7 @@ import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.open.Edge;
 import dev.lockstep.block.open.NodeOptions;
 import dev.lockstep.block.open.Opener;
+import dev.lockstep.block.text.ShellWords;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.function.Function;
@@ -32,8 +33,8 @@ record RepagentOpener(Function<String, @Nullable DiskAgent> agents) implements O
         Edge file = options.guarded("file");
         DiskAgent agent = agents.apply(id);
         if (agent == null) {
-            throw options.invalid(
-                    "there is no agent '%s': add --object repagent,id=%s,name=...,hub=...".formatted(id, id));
+            throw options.invalid("there is no agent '%s': add --object repagent,id=%s,name=...,hub=..."
+                    .formatted(id, ShellWords.quoted(id)));
         }
         return () -> {
             Node disk = file.node();

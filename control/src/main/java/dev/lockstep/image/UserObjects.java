@@ -8,6 +8,7 @@ import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Option.Text;
 import dev.lockstep.block.open.OptionReader;
 import dev.lockstep.block.open.Options;
+import dev.lockstep.block.text.ShellWords;
 import dev.lockstep.block.text.TextFile;
 import dev.lockstep.nbd.tls.ReloadedFiles;
 import dev.lockstep.nbd.tls.TlsAuthorization;
@@ -131,7 +132,8 @@ public final class UserObjects {
         TlsCredentials found = findCredentials(id);
         if (found == null) {
             throw new IllegalArgumentException(
-                    "there are no TLS credentials '%s': add --object tls-creds-x509,id=%s,dir=...".formatted(id, id));
+                    "there are no TLS credentials '%s': add --object tls-creds-x509,id=%s,dir=..."
+                            .formatted(id, ShellWords.quoted(id)));
         }
         return found;
     }
@@ -143,7 +145,8 @@ public final class UserObjects {
         TlsAuthorization found = authorizations.get(id);
         if (found == null) {
             throw new IllegalArgumentException(
-                    "there is no authorization '%s': add --object authz-simple,id=%s,identity=...".formatted(id, id));
+                    "there is no authorization '%s': add --object authz-simple,id=%s,identity=..."
+                            .formatted(id, ShellWords.quoted(id)));
         }
         return found;
     }
@@ -161,7 +164,8 @@ public final class UserObjects {
         Secret found = secrets.get(id);
         if (found == null) {
             throw new IllegalArgumentException(
-                    "there is no secret '%s': define it first with --object secret,id=%s,file=...".formatted(id, id));
+                    "there is no secret '%s': define it first with --object secret,id=%s,file=..."
+                            .formatted(id, ShellWords.quoted(id)));
         }
         return found;
     }

@@ -285,7 +285,7 @@ class QuorumSwitchesTest extends SwitchFixture {
         Files.move(file("vm"), file("new"));
         command = List.of(quorum.replace("@vm", "@new"));
 
-        assertTrue(records().forget(ImagePlace.of(refusal().replaceFirst(".* forget '(.*)'", "$1"))));
+        assertTrue(records().forget(ImagePlace.of(refusal().replaceFirst(".* forget '?([^']*)'?", "$1"))));
 
         restart();
         assertEquals(0, read("e", 0));

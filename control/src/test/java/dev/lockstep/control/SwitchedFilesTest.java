@@ -109,7 +109,7 @@ class SwitchedFilesTest extends SwitchFixture {
             assertEquals(value, read("e", 0));
         } else {
             String error = refusal();
-            assertTrue(error.contains("-u -F raw -b '%s' '%s'".formatted(file("copy/a"), file("copy/s"))), error);
+            assertTrue(error.contains("-u -F raw -b %s %s".formatted(file("copy/a"), file("copy/s"))), error);
         }
     }
 

@@ -3,6 +3,7 @@ package dev.lockstep.nbd;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.NegativeAnswer;
 import dev.lockstep.block.QuotaExceeded;
+import dev.lockstep.block.text.ControlCharacters;
 import java.time.Duration;
 import java.util.HashMap;
 import java.util.List;
@@ -10,7 +11,6 @@ import java.util.Locale;
 import java.util.Map;
 import java.util.function.LongSupplier;
 import java.util.function.Supplier;
-import java.util.regex.Pattern;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -29,7 +29,6 @@ public final class FailureLog {
     static final int KINDS_MAX = 256;
 
     private static final int LINE_CHARACTERS_MAX = 1000;
-    private static final Pattern CONTROL = Pattern.compile("[\\p{Cc}\\p{Zl}\\p{Zp}]");
 
     private final Logger log;
     private final Level repeatLevel;
@@ -185,6 +184,6 @@ public final class FailureLog {
     /// A message may quote a client, which must not be able to forge a line.
     private static String printable(String text) {
         String line = text.length() > LINE_CHARACTERS_MAX ? text.substring(0, LINE_CHARACTERS_MAX) + "..." : text;
-        return CONTROL.matcher(line).replaceAll("?");
+        return ControlCharacters.escape(line);
     }
 }

@@ -5,6 +5,7 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import dev.lockstep.block.file.FileVersion;
 import dev.lockstep.block.file.ImageSite.Report;
 import dev.lockstep.block.file.ImageSite.Trait;
+import dev.lockstep.block.text.ControlCharacters;
 import java.nio.ByteBuffer;
 import java.util.Set;
 import java.util.stream.Collectors;
@@ -114,6 +115,6 @@ public enum SiteCommand {
         }
         byte[] bytes = new byte[length];
         reply.get(bytes);
-        return new String(bytes, UTF_8).replaceAll("\\p{Cntrl}", " ");
+        return ControlCharacters.escape(new String(bytes, UTF_8));
     }
 }

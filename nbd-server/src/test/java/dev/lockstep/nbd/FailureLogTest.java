@@ -65,7 +65,7 @@ class FailureLogTest {
     @Test
     void a_message_is_one_short_line() {
         log.warn("a", "name\nERROR forged" + "x".repeat(100_000));
-        assertTrue(lines().getFirst().startsWith("name?ERROR"));
+        assertTrue(lines().getFirst().startsWith("name\\nERROR"));
         assertTrue(lines().getFirst().length() < 2000);
     }
 

@@ -2,6 +2,7 @@ package dev.lockstep.block.open;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.luks.LuksDevice;
+import dev.lockstep.block.text.ShellWords;
 
 /// The driver `luks`, whose options are `file` and `key-secret`, the ID of the password's secret.
 /// It also resolves passwords for qcow2.
@@ -26,8 +27,8 @@ record LuksOpener(Secrets secrets) implements Opener {
         }
         byte[] password = secrets.find(id);
         if (password == null) {
-            throw options.invalid(
-                    "there is no secret '%s': add --object secret,id=%s,file=FILE%s".formatted(id, id, WITHOUT_OBJECT));
+            throw options.invalid("there is no secret '%s': add --object secret,id=%s,file=FILE%s"
+                    .formatted(id, ShellWords.quoted(id), WITHOUT_OBJECT));
         }
         return password;
     }

@@ -9,6 +9,7 @@ import dev.lockstep.block.Urls;
 import dev.lockstep.block.file.BriefCalls;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.text.ShellWords;
 import java.io.File;
 import java.io.IOException;
 import java.net.URI;
@@ -108,12 +109,13 @@ public record NamePolicy(
             throw new BlockException(
                     Kind.INVALID,
                     ("%1$s names '%2$s', which is %3$s. If you trust the image, run `lockstep img"
-                                    + " accept '%4$s'` once, or pass --allow-path '%2$s'")
+                                    + " accept %4$s` once, or pass --allow-path %5$s")
                             .formatted(
                                     image.places().size() == 1 ? file : "the image",
-                                    Urls.redact(name).replace("'", "'\\''"),
+                                    Urls.redact(name),
                                     describeRefused(name, isReadBacking),
-                                    file.replace("'", "'\\''")));
+                                    ShellWords.quoted(file),
+                                    ShellWords.quoted(Urls.redact(name))));
         }
     }
 
@@ -153,7 +155,7 @@ public record NamePolicy(
                 throw new BlockException(
                         Kind.INVALID,
                         "a URL inside an image needs permission. If you trust it, pass --allow-url %s or set %s"
-                                .formatted(Urls.name(url), URL_VARIABLE));
+                                .formatted(ShellWords.quoted(Urls.name(url)), URL_VARIABLE));
             }
         }
     }

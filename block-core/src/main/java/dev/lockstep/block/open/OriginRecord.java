@@ -15,6 +15,7 @@ import dev.lockstep.block.http.HttpFile;
 import dev.lockstep.block.http.HttpFileVersion;
 import dev.lockstep.block.qcow2.Qcow2Device;
 import dev.lockstep.block.qcow2.layout.UnknownExtension;
+import dev.lockstep.block.text.ShellWords;
 import dev.lockstep.block.text.TextFile;
 import java.io.IOException;
 import java.nio.ByteBuffer;
@@ -114,12 +115,13 @@ public final class OriginRecord {
             throw new BlockException(
                     Kind.CORRUPT,
                     ("%s has changed since %s was based on it: %s. Restore the original file on the server. %s with"
-                                    + " 'lockstep img rebase -u -b URL -F FORMAT %2$s'")
+                                    + " `lockstep img rebase -u -b URL -F FORMAT %s`")
                             .formatted(
                                     source.name(),
                                     image.filename(),
                                     differences,
-                                    isOther ? "If it has moved, name it" : "If the content is the same, accept it"));
+                                    isOther ? "If it has moved, name it" : "If the content is the same, accept it",
+                                    ShellWords.quoted(image.filename())));
         }
     }
 

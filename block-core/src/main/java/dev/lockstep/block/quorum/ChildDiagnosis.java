@@ -19,7 +19,7 @@ final class ChildDiagnosis {
 
     /// Advises overwriting a rejected child only if other children confirm each other, and reach the threshold.
     private static String adviseOnForeign(ChildIo io, Voter voter, @Nullable Admission rule) {
-        String name = ShellWords.quoted(voter.toString());
+        String name = ShellWords.quoted(voter);
         String keep = "stop the server and run `lockstep quorum verify --repair --prefer %s`".formatted(name);
         if (rule == Admission.SECOND_WRITER) {
             return "Stop this server";

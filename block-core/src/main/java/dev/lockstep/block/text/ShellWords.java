@@ -4,8 +4,14 @@ package dev.lockstep.block.text;
 public final class ShellWords {
     private ShellWords() {}
 
-    /// Returns a word, quoted for a shell if necessary.
-    public static String quoted(String word) {
-        return word.matches("[\\w/:,.=+@-]+") ? word : "'" + word.replace("'", "'\\''") + "'";
+    /// Returns a value as one word on one line, quoted for a shell if necessary.
+    public static String quoted(Object value) {
+        String word = value.toString();
+        if (!ControlCharacters.escape(word).equals(word)) {
+            // A shell without $'...' would end the quotation at \'.
+            return "$'" + ControlCharacters.escape(word.replace("\\", "\\\\").replace("'", "\\047")) + "'";
+        }
+        // Final punctuation would be taken for that of the message.
+        return word.matches("[\\w/:,.=+@-]*[\\w/]") ? word : "'" + word.replace("'", "'\\''") + "'";
     }
 }

@@ -1,5 +1,5 @@
 /// Reads the text files that people write: configuration, keys, certificates, rules and VMDK
-/// descriptors. Internal: not part of the library's API.
+/// descriptors. Quotes and escapes the names in messages. Internal: not part of the library's API.
 @NullMarked
 package dev.lockstep.block.text;
 

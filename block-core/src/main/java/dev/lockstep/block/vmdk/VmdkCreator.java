@@ -10,6 +10,8 @@ import dev.lockstep.block.format.DiskFormat.Setting;
 import dev.lockstep.block.format.FreshFile;
 import dev.lockstep.block.format.HostFile;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.text.ControlCharacters;
+import dev.lockstep.block.text.ShellWords;
 import dev.lockstep.block.text.TextFile;
 import java.nio.ByteBuffer;
 import java.nio.charset.StandardCharsets;
@@ -159,7 +161,8 @@ record VmdkCreator(NewDisk disk) {
             requireRecordable(value);
         }
         if (!Descriptor.localPath(backing).equals(backing)) {
-            throw invalid("'%s' would be parsed as a Windows path; use ./%s".formatted(backing, backing));
+            throw invalid("'%s' would be parsed as a Windows path; use %s"
+                    .formatted(backing, ShellWords.quoted("./" + backing)));
         }
         boolean ascii = StandardCharsets.US_ASCII.newEncoder().canEncode(extents + backing);
         String[] parent = {"ffffffff"};
@@ -210,7 +213,7 @@ record VmdkCreator(NewDisk disk) {
         if (!name.equals(TextFile.strip(name)) || !name.matches("[^\"\\\\\\v\\p{Cntrl}\\ufeff\\ufffd]*")) {
             throw invalid(("a descriptor cannot record '%s'; use a name without double quotes, backslashes, control"
                             + " characters, or spaces at either end")
-                    .formatted(name.replaceAll("\\p{Cntrl}", "?")));
+                    .formatted(ControlCharacters.escape(name)));
         }
     }
 

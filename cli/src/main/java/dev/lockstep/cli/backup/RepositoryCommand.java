@@ -131,7 +131,7 @@ abstract class RepositoryCommand implements Callable<Integer> {
         if (!failures.isEmpty()) {
             throw failures.size() == 1
                     ? failures.getFirst()
-                    : new IOException(failures.stream().map(Failure::sentence).collect(Collectors.joining("\n")));
+                    : new IOException(failures.stream().map(Failure::sentence).collect(Collectors.joining("; ")));
         }
     }
 

@@ -5,6 +5,7 @@ import dev.lockstep.backup.Repository;
 import dev.lockstep.backup.Restorer;
 import dev.lockstep.block.graph.EncryptionRule;
 import dev.lockstep.block.open.FormatGuess;
+import dev.lockstep.block.text.ShellWords;
 import dev.lockstep.cli.common.ClusterOption;
 import dev.lockstep.cli.common.DriveClassConverter;
 import dev.lockstep.cli.common.Failure;
@@ -283,8 +284,8 @@ final class RestoreCommand extends RepositoryCommand.WithKey {
         }
         if (target.matches("(?s)(nbd|unix|rbd|json):.*")) {
             throw new IOException(
-                    "cannot restore to %1$s: a remote disk needs an NBD URI, such as nbd://HOST/EXPORT or nbd+unix:///EXPORT?socket=PATH. For a file of that name, pass ./%1$s"
-                            .formatted(target));
+                    "cannot restore to %s: a remote disk needs an NBD URI, such as nbd://HOST/EXPORT or nbd+unix:///EXPORT?socket=PATH. For a file of that name, pass %s"
+                            .formatted(target, ShellWords.quoted("./" + target)));
         }
     }
 

@@ -185,7 +185,7 @@ public final class BackupScheduleCommand extends CommandGroup {
                     .map(it -> "cannot back up %s: %s".formatted(it.subject(), it.lastError()))
                     .toList();
             if (!failures.isEmpty()) {
-                throw new IOException(String.join("\n", failures));
+                throw new IOException(String.join("; ", failures));
             }
             if (ended.size() < subjects.size()) {
                 throw new IOException("cannot complete the backups: a schedule or its target was removed meanwhile");

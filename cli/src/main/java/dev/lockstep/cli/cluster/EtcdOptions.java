@@ -1,6 +1,6 @@
 package dev.lockstep.cli.cluster;
 
-import dev.lockstep.cli.common.OptionFile;
+import dev.lockstep.block.text.ShellWords;
 import dev.lockstep.cli.common.ServerConfig;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cluster.etcd.EtcdMember;
@@ -58,7 +58,7 @@ final class EtcdOptions {
 
     /// Returns the shell command that starts a host's member without systemd.
     static String startCommand(Path directory) {
-        return "(set -a; . %s; exec etcd) &".formatted(OptionFile.quote(ManagedEtcd.settingsFile(directory)));
+        return "(set -a; . %s; exec etcd) &".formatted(ShellWords.quoted(ManagedEtcd.settingsFile(directory)));
     }
 
     /// Returns the given options with their values. Paths are absolute.

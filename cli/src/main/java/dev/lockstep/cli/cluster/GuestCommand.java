@@ -1,5 +1,6 @@
 package dev.lockstep.cli.cluster;
 
+import dev.lockstep.block.text.ShellWords;
 import dev.lockstep.cli.common.CommandGroup;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cluster.ClusterClient;
@@ -153,7 +154,7 @@ public final class GuestCommand extends CommandGroup {
             var _ = client.call(GuestCalls.CLONE, new GuestCalls.CloneGuest(name, from));
             print(
                     RecordJson.tree(client.call(GuestCalls.DESCRIBE, new GuestCalls.Describe(name))),
-                    "%s: stopped; start it with `lockstep guest start %s`".formatted(name, name));
+                    "%s: stopped; start it with `lockstep guest start %s`".formatted(name, ShellWords.quoted(name)));
         }
     }
 

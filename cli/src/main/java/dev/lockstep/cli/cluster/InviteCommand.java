@@ -1,5 +1,6 @@
 package dev.lockstep.cli.cluster;
 
+import dev.lockstep.block.text.ShellWords;
 import dev.lockstep.cli.common.ClusterOption;
 import dev.lockstep.cli.common.Converters;
 import dev.lockstep.cli.common.Failure;
@@ -133,10 +134,10 @@ final class InviteCommand implements Callable<Integer> {
                                 .formatted(token.expiry()));
         System.out.printf(
                 "  lockstep cluster join %s --key %s%s %s%n",
-                OptionFile.quote(require(file, "--monitor")),
+                ShellWords.quoted(require(file, "--monitor")),
                 JoinCommand.HERE_STRING,
                 token == null ? key.hex() : token.text(),
-                words.stream().map(OptionFile::quote).collect(Collectors.joining(" ")));
+                words.stream().map(ShellWords::quoted).collect(Collectors.joining(" ")));
         if (!isManaged && (certificates != null || file.get(EtcdOptions.PASSWORD) != null)) {
             System.out.println(
                     "The files that it names must exist there, and the user lockstep must be able to read them.");

@@ -1,5 +1,6 @@
 package dev.lockstep.cli.cluster;
 
+import dev.lockstep.block.text.ShellWords;
 import dev.lockstep.cli.common.ClusterOption;
 import dev.lockstep.cli.common.OptionFile;
 import dev.lockstep.cli.common.ServerConfig;
@@ -184,7 +185,7 @@ final class SetAddressCommand implements Callable<Integer> {
             if (next.member() != null) {
                 System.out.println("  " + EtcdOptions.startCommand(directory));
             }
-            System.out.printf("  lockstep cluster serve --config %s%n", OptionFile.quote(ClusterOption.defaultFile()));
+            System.out.printf("  lockstep cluster serve --config %s%n", ShellWords.quoted(ClusterOption.defaultFile()));
             return false;
         }
     }

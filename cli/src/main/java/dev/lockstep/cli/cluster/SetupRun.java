@@ -1,7 +1,7 @@
 package dev.lockstep.cli.cluster;
 
+import dev.lockstep.block.text.ShellWords;
 import dev.lockstep.cli.common.Failure;
-import dev.lockstep.cli.common.OptionFile;
 import dev.lockstep.cluster.access.ClusterKey;
 import dev.lockstep.cluster.access.EtcdExposure;
 import dev.lockstep.cluster.setup.HostSetup;
@@ -55,7 +55,7 @@ record SetupRun(SetupOptions.Host host, HostSetup setup) {
             if (setup.runsEtcd()) {
                 System.out.println("  " + EtcdOptions.startCommand(host.directory()));
             }
-            System.out.printf("  lockstep cluster serve --config %s%n", OptionFile.quote(host.configFile()));
+            System.out.printf("  lockstep cluster serve --config %s%n", ShellWords.quoted(host.configFile()));
         } else if (needsOthers) {
             System.out.printf(
                     "Started %s on %s. The cluster forms when a majority of the etcd hosts has joined.%n",

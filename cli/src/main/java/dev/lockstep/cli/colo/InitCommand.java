@@ -2,6 +2,7 @@ package dev.lockstep.cli.colo;
 
 import static dev.lockstep.cli.common.OptionFile.quote;
 
+import dev.lockstep.block.text.ShellWords;
 import dev.lockstep.cli.common.MemberArgument;
 import dev.lockstep.cli.common.ServerConfig;
 import dev.lockstep.cli.common.UsageError;
@@ -371,7 +372,7 @@ final class InitCommand implements Callable<Integer> {
     }
 
     private String config() {
-        return quote(directory().resolve(name + ServerConfig.PAIR_SUFFIX));
+        return ShellWords.quoted(directory().resolve(name + ServerConfig.PAIR_SUFFIX));
     }
 
     /// Returns the name of the systemd unit.
@@ -417,11 +418,13 @@ final class InitCommand implements Callable<Integer> {
                 """,
                 hostA,
                 String.join(", ", others),
-                quote(directory()),
-                quote(peerDirectory),
+                directory(),
+                peerDirectory,
                 others.stream()
-                        .map(other -> "scp -p %s/* %s:%s/"
-                                .formatted(quote(directoryOf(other, peerDirectory)), host(other), quote(directory())))
+                        .map(other -> "scp -p %s/* %s"
+                                .formatted(
+                                        ShellWords.quoted(directoryOf(other, peerDirectory)),
+                                        ShellWords.quoted(host(other) + ":" + directory() + "/")))
                         .collect(Collectors.joining("\n     ")),
                 startCommand(),
                 pair,

@@ -4,15 +4,12 @@ import dev.lockstep.block.QemuLink;
 import dev.lockstep.image.Drivers;
 import dev.lockstep.qmp.BuildVersion;
 import dev.lockstep.qmp.QmpServer;
-import java.io.FileDescriptor;
 import java.io.FileOutputStream;
 import java.io.IOException;
-import java.io.PrintStream;
 import java.nio.charset.StandardCharsets;
 import java.util.TreeSet;
 import java.util.regex.Pattern;
 import java.util.stream.Stream;
-import org.jspecify.annotations.Nullable;
 import picocli.CommandLine;
 
 /// The name under which the program was invoked: `lockstep`, or through a symbolic link the name of
@@ -157,10 +154,10 @@ public record CalledAs(String name) {
         return MENTION.matcher(locked).replaceAll(QEMU + "$1");
     }
 
-    /// Installs the translation of standard error, if the program runs under a QEMU name.
+    /// Installs [StandardError], which also translates the messages if the program runs under a QEMU name.
     public void installTranslation() {
+        System.setErr(new StandardError());
         if (isQemuName()) {
-            System.setErr(new TranslatingStream(this));
             nameProcess();
         }
     }
@@ -171,20 +168,6 @@ public record CalledAs(String name) {
             comm.write(name.getBytes(StandardCharsets.UTF_8));
         } catch (IOException _) {
             // The process keeps the name "java".
-        }
-    }
-
-    private static final class TranslatingStream extends PrintStream {
-        private final CalledAs program;
-
-        TranslatingStream(CalledAs program) {
-            super(new FileOutputStream(FileDescriptor.err), true, StandardCharsets.UTF_8);
-            this.program = program;
-        }
-
-        @Override
-        public void println(@Nullable String line) {
-            super.println(program.translate(String.valueOf(line)));
         }
     }
 }

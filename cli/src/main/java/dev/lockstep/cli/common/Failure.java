@@ -2,6 +2,7 @@ package dev.lockstep.cli.common;
 
 import dev.lockstep.block.Urls;
 import dev.lockstep.block.file.FileErrors;
+import dev.lockstep.block.text.ControlCharacters;
 import java.io.IOException;
 import java.io.PrintStream;
 import java.io.UncheckedIOException;
@@ -43,7 +44,7 @@ public final class Failure {
 
     /// Returns the message for a parsing error.
     static String sentence(ParameterException e) {
-        String message = firstLine(e.getMessage());
+        String message = oneLine(e.getMessage());
         if (e instanceof UnmatchedArgumentException unmatched) {
             return unmatched(e.getCommandLine(), unmatched.getUnmatched());
         }
@@ -64,7 +65,7 @@ public final class Failure {
 
     /// Reports an exception from preparing or running a command.
     public static int of(Exception e, CommandLine command) {
-        String message = firstLine(e.getMessage());
+        String message = oneLine(e.getMessage());
         return switch (e) {
             case UsageError _ -> report(command, message + seeHelp(command));
             case MissingCommand _ -> report(command, MissingCommand.message(command) + seeHelp(command));
@@ -86,7 +87,7 @@ public final class Failure {
 
     /// Returns a one-line message. Adds the reason where the JDK's message is only a path.
     public static String sentence(IOException e) {
-        return Urls.redact(firstLine(FileErrors.describe(e)));
+        return Urls.redact(oneLine(FileErrors.describe(e)));
     }
 
     /// Reports a failed write to standard output. A closed pipe is not an error, because readers
@@ -173,13 +174,7 @@ public final class Failure {
         return "%s takes one of %s, not '%s'".formatted(option.longestName(), words, value);
     }
 
-    private static String firstLine(@Nullable String message) {
-        return Arrays.stream(String.valueOf(message).split("\\R"))
-                .map(String::strip)
-                .filter(line -> !line.isEmpty())
-                .limit(1)
-                .map(line -> line.replaceFirst("^Error: ", ""))
-                .map(line -> line.endsWith(".") ? line.substring(0, line.length() - 1) : line)
-                .collect(Collectors.joining());
+    private static String oneLine(@Nullable String message) {
+        return ControlCharacters.escape(String.valueOf(message).strip()).replaceAll("^Error: |\\.$", "");
     }
 }

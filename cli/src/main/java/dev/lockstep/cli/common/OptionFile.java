@@ -116,7 +116,7 @@ public final class OptionFile {
         return WORDS.getOrDefault(value.toLowerCase(Locale.ROOT), false);
     }
 
-    /// Quotes a value for a configuration file or a shell.
+    /// Quotes a value for a configuration file.
     public static String quote(Object value) {
         String text = value.toString();
         if (text.contains("'") || text.contains("\n") || text.contains("\r")) {

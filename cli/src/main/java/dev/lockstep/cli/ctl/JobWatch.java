@@ -1,5 +1,6 @@
 package dev.lockstep.cli.ctl;
 
+import dev.lockstep.block.text.ShellWords;
 import dev.lockstep.cli.common.JobProgress;
 import dev.lockstep.cli.common.Timestamps;
 import dev.lockstep.cli.common.UsageError;
@@ -25,7 +26,7 @@ import tools.jackson.databind.node.ObjectNode;
 /// or waits for a command. It also awaits the result of the commands that complete a job.
 final class JobWatch implements QmpClient.Listener {
     private static final Duration ANSWER_TIMEOUT = Duration.ofMinutes(5);
-    private static final String FINALIZE = "waits for 'lockstep ctl job-finalize id=%s'";
+    private static final String FINALIZE = "waits for `lockstep ctl job-finalize id=%s`";
     private static final Set<String> ENDS = Set.of("BLOCK_JOB_COMPLETED", "BLOCK_JOB_CANCELLED");
     private static final String DISMISSED =
             "A job is removed when it ends, unless it was started with auto-dismiss=off";
@@ -58,13 +59,13 @@ final class JobWatch implements QmpClient.Listener {
         while (completes && !hasSucceeded(id, find(client, id), 1)) {
             JsonNode job = details(client, id);
             if (!finalizes && needsFinalize(job)) {
-                System.err.println(id + " " + FINALIZE.formatted(id));
+                System.err.println(id + " " + FINALIZE.formatted(ShellWords.quoted(id)));
                 break;
             } else if (job.path("paused").asBoolean() && wasPaused) {
                 // QEMU also pauses a job briefly for each drain.
                 throw new IOException(
-                        "job '%s' has not completed: it is paused (I/O status: %s). Run 'lockstep ctl job-resume id=%s'"
-                                .formatted(id, job.path("io-status").asString(), id));
+                        "job '%s' has not completed: it is paused (I/O status: %s). Run `lockstep ctl job-resume id=%s`"
+                                .formatted(id, job.path("io-status").asString(), ShellWords.quoted(id)));
             }
             wasPaused = job.path("paused").asBoolean();
         }
@@ -93,12 +94,12 @@ final class JobWatch implements QmpClient.Listener {
             if (status.equals("ready")) {
                 print(
                         id,
-                        "is ready: to switch to its target, run 'lockstep ctl job-complete id=%s'.".formatted(id)
-                                + " To keep using its source, run 'lockstep ctl block-job-cancel device=%s'"
-                                        .formatted(id));
+                        ("is ready: to switch to its target, run `lockstep ctl job-complete id=%1$s`."
+                                        + " To keep using its source, run `lockstep ctl block-job-cancel device=%1$s`")
+                                .formatted(ShellWords.quoted(id)));
                 return;
             } else if (status.equals("pending") && needsFinalize(details(client, id))) {
-                print(id, FINALIZE.formatted(id));
+                print(id, FINALIZE.formatted(ShellWords.quoted(id)));
                 return;
             }
             progress.print(job);

@@ -69,7 +69,7 @@ final class HubVerifyCommand implements Callable<Integer> {
             JsonNode reports = hub.execute("hub-verify-status", which, HubClientOptions.ANSWER_TIMEOUT);
             if (reports.valueStream().noneMatch(report -> report.path("running").asBoolean())) {
                 if (progress) {
-                    System.err.println("\r100 %");
+                    System.err.print("\r100 %\n");
                 }
                 return reports;
             }

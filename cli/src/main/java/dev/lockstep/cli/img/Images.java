@@ -15,6 +15,7 @@ import dev.lockstep.block.open.Options;
 import dev.lockstep.block.open.Registry;
 import dev.lockstep.block.qcow2.Qcow2Device;
 import dev.lockstep.block.qcow2.layout.SnapshotEntry;
+import dev.lockstep.block.text.ShellWords;
 import dev.lockstep.image.ContainerFile;
 import dev.lockstep.image.Drivers;
 import dev.lockstep.image.ImageSpec;
@@ -59,9 +60,9 @@ final class Images {
             throw new BlockException(
                     e.kind(),
                     ("cannot use %1$s as a backing image before the writes of a killed process are stored in it. Run"
-                                    + " `lockstep img check -r leaks %1$s`, and repeat this command. Storing them here"
+                                    + " `lockstep img check -r leaks %3$s`, and repeat this command. Storing them here"
                                     + " has failed: %2$s")
-                            .formatted(spec.text(), e.getMessage()),
+                            .formatted(spec.text(), e.getMessage(), ShellWords.quoted(spec.text())),
                     e);
         }
         return openToRead(spec, cache, forceShare);

@@ -2,6 +2,7 @@ package dev.lockstep.cli.nbd;
 
 import dev.lockstep.block.file.ExclusiveDevices;
 import dev.lockstep.block.posix.Libc;
+import dev.lockstep.block.text.ShellWords;
 import dev.lockstep.cli.common.CalledAs;
 import java.io.Closeable;
 import java.io.IOException;
@@ -39,7 +40,7 @@ final class KernelDevice implements Closeable {
         check(device);
         if (!attacher(device).isEmpty()) {
             throw new IOException("%s is in use: choose another device, or disconnect it first (lockstep nbd -d %s)"
-                    .formatted(device, device));
+                    .formatted(device, ShellWords.quoted(device)));
         }
     }
 
@@ -61,7 +62,7 @@ final class KernelDevice implements Closeable {
                     ("cannot detach %s: it or a partition is mounted, or used by LVM, RAID, swap or a loop device"
                                     + " (see `lsblk %s` and `losetup`). Unmount or stop that first, or pass --force to lose its cached"
                                     + " writes")
-                            .formatted(device, device));
+                            .formatted(device, ShellWords.quoted(device)));
         }
         run(List.of(ATTACHER, "-d", device.toString()), "cannot detach " + device);
     }

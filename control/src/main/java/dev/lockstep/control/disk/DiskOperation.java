@@ -2,6 +2,7 @@ package dev.lockstep.control.disk;
 
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.open.BlankCheck;
+import dev.lockstep.block.text.ShellWords;
 import dev.lockstep.control.job.JobCommands;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpException;
@@ -65,7 +66,7 @@ final class DiskOperation implements BlankCheck.Observer {
         if (!asked.repeats(request)) {
             throw new QmpException(
                     "'%s' is busy with another %s. Wait for it, or run `lockstep ctl disk-cancel disk=%s`"
-                            .formatted(asked.disk(), type, asked.disk()));
+                            .formatted(asked.disk(), type, ShellWords.quoted(asked.disk())));
         }
         speed = asked.speed();
         return report();

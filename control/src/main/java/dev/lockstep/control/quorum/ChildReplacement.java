@@ -16,6 +16,7 @@ import dev.lockstep.block.quorum.ChildStatus.State;
 import dev.lockstep.block.quorum.Preparation;
 import dev.lockstep.block.quorum.Progress;
 import dev.lockstep.block.quorum.QuorumDevice;
+import dev.lockstep.block.text.ShellWords;
 import dev.lockstep.control.node.NodeCommands;
 import dev.lockstep.image.NeededFiles;
 import dev.lockstep.image.NewFile;
@@ -87,8 +88,12 @@ record ChildReplacement(
         for (ChildStatus child : quorum.status()) {
             if (child.replaces() != null && isWorking(child)) {
                 throw new IOException(("%1$s is still being filled to replace %2$s. Run `lockstep quorum replace"
-                                + " %2$s %1$s` to wait for that, and press Ctrl-C there to cancel it")
-                        .formatted(child.name(), child.replaces()));
+                                + " %3$s %4$s` to wait for that, and press Ctrl-C there to cancel it")
+                        .formatted(
+                                child.name(),
+                                child.replaces(),
+                                ShellWords.quoted(child.replaces()),
+                                ShellWords.quoted(child.name())));
             } else if (child.replaces() != null) {
                 if (!next.isResizable()) {
                     inspect(next.tree(), true).close();

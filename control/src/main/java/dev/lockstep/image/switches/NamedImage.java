@@ -6,6 +6,7 @@ import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.QemuLink;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.block.quorum.state.HostStates;
+import dev.lockstep.block.text.ShellWords;
 import dev.lockstep.image.BaseRule;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.switches.SwitchRecord.Current;
@@ -273,8 +274,14 @@ public final class NamedImage {
                 if (new File(own[1]).isFile() && !Files.isSameFile(Path.of(own[1]), Path.of(original))) {
                     throw new IOException(
                             ("cannot serve %1$s: it names the backing image %2$s instead of the copy %3$s. Run:"
-                                            + " lockstep img rebase -u -F %4$s -b '%3$s' '%1$s'")
-                                    .formatted(overlay, original, own[1], own[0]));
+                                            + " lockstep img rebase -u -F %4$s -b %5$s %6$s")
+                                    .formatted(
+                                            overlay,
+                                            original,
+                                            own[1],
+                                            own[0],
+                                            ShellWords.quoted(own[1]),
+                                            ShellWords.quoted(overlay)));
                 }
             }
             overlay = own[1];
@@ -297,8 +304,8 @@ public final class NamedImage {
                     Kind.INVALID,
                     ("%s. Use those paths again, or name that image at its present path. If the quorum is its backing"
                                     + " image, first store the children's new paths with `lockstep img rebase -u`. To"
-                                    + " use the quorum without the later writes, run: lockstep disk forget '%s'")
-                            .formatted(fact, place.given()));
+                                    + " use the quorum without the later writes, run: lockstep disk forget %s")
+                            .formatted(fact, ShellWords.quoted(place.given())));
         }
         System.err.println("warning: " + fact);
     }
@@ -349,7 +356,7 @@ public final class NamedImage {
         // A quorum's location does not open it, which deleting its note requires.
         String command = place.given().startsWith(ImagePlace.QUORUM)
                 ? " `lockstep disk forget` with the quorum's name"
-                : ": lockstep disk forget '%s'".formatted(place.given());
+                : ": lockstep disk forget " + ShellWords.quoted(place.given());
         String back = ". To %s, stop the disk's server, and run%s".formatted(use, command);
         return new BlockException(Kind.INVALID, fact() + ". " + remedy + (reads ? "" : back));
     }

@@ -8,6 +8,7 @@ import dev.lockstep.block.file.ImageIdentity;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.block.quorum.state.HostStates;
 import dev.lockstep.block.quorum.state.LocalSite;
+import dev.lockstep.block.text.ShellWords;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -64,12 +65,12 @@ public final class ReplicaState {
                 .flatMap(suffix -> findBeside(disk, suffix).stream())
                 .findFirst();
         if (file.isPresent()) {
-            throw insidePair(file.get(), "'%s%s'*".formatted(file.get(), PAIR_SUFFIX));
+            throw insidePair(file.get(), ShellWords.quoted(file.get() + PAIR_SUFFIX) + "*");
         }
         Optional<Path> state = FileCalls.call(() -> PairLinks.findState(disk));
         if (state.isPresent()) {
             // A pattern could match other files, because the operator has chosen this name.
-            throw insidePair(disk.given(), "'%1$s' '%1$s.0' '%1$s.1'".formatted(state.get()));
+            throw insidePair(disk.given(), "%1$s %1$s.0 %1$s.1".formatted(ShellWords.quoted(state.get())));
         }
     }
 
@@ -100,8 +101,8 @@ public final class ReplicaState {
             throw new BlockException(
                     Kind.INVALID,
                     ("cannot write to %s: it is one child of a quorum, which would undo the writes. Name the whole"
-                                    + " quorum. To take the image out of the quorum, delete its state file '%s'")
-                            .formatted(child.given(), state.get()));
+                                    + " quorum. To take the image out of the quorum, delete its state file %s")
+                            .formatted(child.given(), ShellWords.quoted(state.get())));
         }
     }
 

@@ -121,7 +121,7 @@ final class Images {
     void forgetSwitch(Image image) throws Exception {
         String refusal = Cli.outcome("img convert --force --decrypt %s -O raw %s".formatted(image.arguments(), scratch))
                 .output();
-        Matcher advice = Pattern.compile("lockstep disk forget '(.*)'").matcher(refusal);
+        Matcher advice = Pattern.compile("lockstep disk forget (/\\S*)").matcher(refusal);
         if (advice.find()) {
             assertEquals(
                     0, Cli.outcome(List.of("disk", "forget", advice.group(1))).status());

@@ -85,6 +85,22 @@ class ServerLogIT {
     }
 
     @Test
+    void a_name_starts_no_line_in_a_warning_or_an_error() throws IOException {
+        String name = "it's\nERROR forged";
+        Files.write(directory.resolve(name), new byte[1 << 20]);
+        String _ = Lockstep.succeed("img", "create", "-f", "qcow2", "-F", "raw", "-b", name, directory + "/top");
+
+        // The command warns that it has guessed the format, and that a backing file is read-only.
+        String warnings = Lockstep.runIn(directory, "io", "-c", "flush", name).errors();
+        String error = Lockstep.runIn(directory, "img", "resize", "-f", "raw", name, "2M")
+                .errors();
+
+        assertTrue(warnings.contains("it's\\nERROR forged"), warnings);
+        assertFalse((warnings + error).contains("\nERROR"), warnings + error);
+        assertTrue(error.contains("lockstep img release $'%s/it\\047s\\nERROR forged'\n".formatted(directory)), error);
+    }
+
+    @Test
     void a_lack_of_descriptors_is_logged_and_passes() throws IOException {
         try (Lockstep server = serve(Map.of(), MEMORY, "-b", "127.0.0.1", "-e", "0")) {
             Guest.run(server.uri(), "read 0 4k");

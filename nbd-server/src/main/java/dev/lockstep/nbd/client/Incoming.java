@@ -1,5 +1,6 @@
 package dev.lockstep.nbd.client;
 
+import dev.lockstep.block.text.ControlCharacters;
 import dev.lockstep.nbd.HeaderStyle;
 import dev.lockstep.nbd.NbdErrors;
 import dev.lockstep.nbd.NbdProtocol;
@@ -275,8 +276,8 @@ final class Incoming {
                 : "the server returned %s (%s)".formatted(name, message);
     }
 
-    /// Removes control characters from a server's message.
+    /// Escapes the control characters in a server's message.
     static String printable(String words) {
-        return words.replaceAll("\\p{Cntrl}+", " ").strip();
+        return ControlCharacters.escape(words.strip());
     }
 }

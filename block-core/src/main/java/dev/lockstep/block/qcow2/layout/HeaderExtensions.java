@@ -1,6 +1,7 @@
 package dev.lockstep.block.qcow2.layout;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.text.ControlCharacters;
 import java.nio.ByteBuffer;
 import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
@@ -127,6 +128,6 @@ final class HeaderExtensions {
     private static String printable(byte[] label) {
         String text = new String(label, StandardCharsets.UTF_8);
         int end = text.indexOf(0);
-        return (end < 0 ? text : text.substring(0, end)).replaceAll("\\p{Cntrl}", "?");
+        return ControlCharacters.escape(end < 0 ? text : text.substring(0, end));
     }
 }

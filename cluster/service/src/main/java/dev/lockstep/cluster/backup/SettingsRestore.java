@@ -1,6 +1,7 @@
 package dev.lockstep.cluster.backup;
 
 import dev.lockstep.backup.Manifest;
+import dev.lockstep.block.text.ShellWords;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.ClusterStatus;
 import dev.lockstep.cluster.catalog.VolumeSettings;
@@ -75,7 +76,7 @@ record SettingsRestore(
         } while (!rivals.equals(rivals(guest, policy)));
         if (!hosts.isEmpty()) {
             restoreSetting(
-                    "guest set %s --hosts %s".formatted(guest, String.join(",", hosts)),
+                    "guest set %s --hosts %s".formatted(ShellWords.quoted(guest), String.join(",", hosts)),
                     () -> client.call(GuestCalls.SET, new GuestCalls.Change(guest, null, null, null, hosts)));
         }
     }

@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.catalog;
 
+import dev.lockstep.block.text.ControlCharacters;
 import dev.lockstep.runtime.HostRuntime;
 import java.util.HexFormat;
 import java.util.regex.Pattern;
@@ -56,7 +57,7 @@ public final class Names {
     /// Quotes unchecked text for a message, without control characters and with a limited length.
     public static String quote(String text) {
         String shown = text.length() > SHOWN_CHARS_MAX ? text.substring(0, SHOWN_CHARS_MAX) + "..." : text;
-        return "'" + shown.replaceAll("\\p{C}", "?") + "'";
+        return "'" + ControlCharacters.escape(shown) + "'";
     }
 
     /// Returns a random ID of 16 hexadecimal digits.

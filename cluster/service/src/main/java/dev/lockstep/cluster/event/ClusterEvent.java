@@ -1,10 +1,10 @@
 package dev.lockstep.cluster.event;
 
+import dev.lockstep.block.text.ControlCharacters;
 import dev.lockstep.runtime.Time;
 import java.util.Collection;
 import java.util.List;
 import java.util.Objects;
-import java.util.regex.Pattern;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
@@ -39,7 +39,6 @@ public record ClusterEvent(
             "switchover");
 
     private static final int TEXT_CHARS_MAX = 500;
-    private static final Pattern CONTROL = Pattern.compile("\\p{Cc}");
 
     /// Shortens each text, and makes it one printable line.
     public ClusterEvent {
@@ -105,11 +104,11 @@ public record ClusterEvent(
     }
 
     private static String printable(String text) {
-        String shown = text;
-        if (text.length() > TEXT_CHARS_MAX) {
+        String shown = ControlCharacters.escape(text);
+        if (shown.length() > TEXT_CHARS_MAX) {
             int end = TEXT_CHARS_MAX - 3;
-            shown = text.substring(0, Character.isLowSurrogate(text.charAt(end)) ? end - 1 : end) + "...";
+            shown = shown.substring(0, Character.isLowSurrogate(shown.charAt(end)) ? end - 1 : end) + "...";
         }
-        return CONTROL.matcher(shown).replaceAll(" ");
+        return shown;
     }
 }

@@ -6,6 +6,7 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.overlay.BufferOverlay;
 import dev.lockstep.block.overlay.BufferStore;
 import dev.lockstep.block.overlay.ByteBudget;
+import dev.lockstep.block.text.ShellWords;
 import dev.lockstep.cluster.catalog.ClaimOwner;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.claim.ClaimedDisk;
@@ -146,8 +147,8 @@ final class Mapping {
                 .filter(it -> it.name().equals(name.name()))
                 .map(it -> name.subject() + "@" + it.id())
                 .findFirst()
-                .orElseThrow(() -> new IOException(
-                        "there is no such snapshot; see `lockstep snapshot list %s`".formatted(name.subject())));
+                .orElseThrow(() -> new IOException("there is no such snapshot; see `lockstep snapshot list %s`"
+                        .formatted(ShellWords.quoted(name.subject()))));
     }
 
     void createDevice(KernelExports exports) throws IOException, InterruptedException {

@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.setup;
 
+import dev.lockstep.block.text.ShellWords;
 import dev.lockstep.cluster.access.HostKeys;
 import dev.lockstep.cluster.access.KeyFiles;
 import dev.lockstep.cluster.access.SetupFiles;
@@ -93,7 +94,7 @@ public final class SystemServices {
         if (Files.isDirectory(pool) && !DirectoryPool.isPool(pool) && hasForeignFiles(pool)) {
             throw new IOException(
                     "cannot create the pool %s: it has other files, and only the user lockstep would keep access to them. Pass an empty or a new directory, such as --pool %s"
-                            .formatted(pool, pool.resolve("lockstep")));
+                            .formatted(pool, ShellWords.quoted(pool.resolve("lockstep"))));
         }
     }
 

@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.snapshot;
 
+import dev.lockstep.block.text.ShellWords;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.call.Wanted;
 import dev.lockstep.cluster.catalog.CatalogEdit;
@@ -183,8 +184,8 @@ record SnapshotCommands(SnapshotHost host, SnapshotService snapshots, Reverts re
         List<Snapshot> doomed = find(view, request.name(), request.guest());
         Snapshot first = doomed.getFirst();
         if (!request.guest() && first.guest() != null && first.guest().volumes().size() > 1) {
-            throw new IOException("it is a part of a guest's snapshot; run `lockstep snapshot delete --guest %s@%s`"
-                    .formatted(first.guest().name(), first.name()));
+            throw new IOException("it is a part of a guest's snapshot; run `lockstep snapshot delete --guest %s`"
+                    .formatted(ShellWords.quoted(first.guest().name() + "@" + first.name())));
         }
         poll(doomed, (copies, it) -> copies.readers(it).isEmpty(), VolumeStatus.DISCONNECT_TIMEOUT)
                 .requireNoClients(doomed);

@@ -1,6 +1,7 @@
 package dev.lockstep.cluster.status;
 
 import dev.lockstep.block.Units;
+import dev.lockstep.block.text.ShellWords;
 import dev.lockstep.cluster.advice.Action;
 import dev.lockstep.cluster.advice.Advice;
 import dev.lockstep.cluster.advice.Note;
@@ -158,6 +159,7 @@ record IntegrityReport(ClusterView view, VolumeRecord volume, Map<String, HostRe
                 Advice.to(Action.RESTORE_BLOCKS).onVolume(volume.name()).withLoss(true);
         Advice image = restore.onItem("IMAGE");
         String toFile = repository()
+                .map(ShellWords::quoted)
                 .map(
                         "run `lockstep backup restore --repo %s IMAGE`, with --at for an earlier backup if that one is incomplete"
                                 ::formatted)

@@ -46,7 +46,7 @@ class EventLogTest {
             log.record(ClusterEvent.of("host", "two"));
         }
         try (EventLog log = open(file)) {
-            assertEquals(List.of("one  line", "two"), messages(log));
+            assertEquals(List.of("one\\n\\033line", "two"), messages(log));
             assertEquals(List.of(), log.list(0).notes());
         }
     }

@@ -1,5 +1,6 @@
 package dev.lockstep.colo.link;
 
+import dev.lockstep.block.text.ShellWords;
 import dev.lockstep.colo.machine.DiskContent;
 import dev.lockstep.colo.machine.Message;
 import dev.lockstep.colo.protocol.LinkProtocol;
@@ -206,7 +207,7 @@ final class PeerLink implements AutoCloseable {
                 larger.put(disk.getKey(), disk.getValue());
             } else if (there > disk.getValue() && theirs.size() > 1) {
                 throw new QmpException("%s; `lockstep colo resize --disk %s %d` grows this one"
-                        .formatted(differ, disk.getKey(), there));
+                        .formatted(differ, ShellWords.quoted(disk.getKey()), there));
             }
             if (there < disk.getValue()) {
                 host.markOutOfSync(disk.getKey(), there);

@@ -3,6 +3,7 @@ package dev.lockstep.colo.store;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.ImageIdentity;
 import dev.lockstep.block.file.SideFiles;
+import dev.lockstep.block.text.ShellWords;
 import dev.lockstep.colo.machine.DiskIdentity;
 import dev.lockstep.colo.store.Relocation.Rule;
 import java.io.IOException;
@@ -95,8 +96,12 @@ final class LockFile implements AutoCloseable {
                     StandardOpenOption.WRITE);
         } catch (AccessDeniedException e) {
             throw new IOException(
-                    "state file %s cannot be opened: %s; give %1$s* and their directory to the user %s with chown"
-                            .formatted(path, FileErrors.reason(e), System.getProperty("user.name")),
+                    "state file %s cannot be opened: %s; give %s* and their directory to the user %s with chown"
+                            .formatted(
+                                    path,
+                                    FileErrors.reason(e),
+                                    ShellWords.quoted(path),
+                                    System.getProperty("user.name")),
                     e);
         } catch (IOException e) {
             throw new IOException("state file %s cannot be opened: %s".formatted(path, FileErrors.reason(e)), e);

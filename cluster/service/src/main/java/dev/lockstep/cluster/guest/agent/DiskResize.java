@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.guest.agent;
 
+import dev.lockstep.block.text.ShellWords;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.guest.Guest;
 import dev.lockstep.cluster.guest.GuestCalls;
@@ -79,7 +80,8 @@ record DiskResize(GuestHost host, GuestCatalog catalog) {
             throw new IOException(
                     disk.reconnects()
                             ? "libvirt has failed (%s); correct that".formatted(e.getMessage())
-                            : "its disk has no <reconnect>, so run `lockstep guest migrate %s`".formatted(guest.name()),
+                            : "its disk has no <reconnect>, so run `lockstep guest migrate %s`"
+                                    .formatted(ShellWords.quoted(guest.name())),
                     e);
         }
     }

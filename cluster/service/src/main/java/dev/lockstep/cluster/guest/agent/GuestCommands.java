@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.guest.agent;
 
+import dev.lockstep.block.text.ShellWords;
 import dev.lockstep.cluster.advice.Note;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.Catalog;
@@ -147,8 +148,8 @@ record GuestCommands(GuestHost host, GuestCatalog catalog, GuestState state, Gue
         GuestStatus first = requestStart(request);
         GuestStatus status = first.isStopped() ? requestStart(request) : first;
         if (status.isStopped()) {
-            throw new IOException(
-                    "it has stopped again; see `lockstep cluster events --guest %s`".formatted(request.name()));
+            throw new IOException("it has stopped again; see `lockstep cluster events --guest %s`"
+                    .formatted(ShellWords.quoted(request.name())));
         }
         return status;
     }

@@ -1,5 +1,6 @@
 package dev.lockstep.colo.vm.qemu;
 
+import dev.lockstep.block.text.ShellWords;
 import dev.lockstep.nbd.Deadline;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
@@ -134,15 +135,16 @@ public final class TapDevices implements AutoCloseable {
         for (String name : names) {
             String master = up.get(name);
             if (master == null) {
-                return Optional.of("tap device %1$s is down; run `ip link set %1$s up`".formatted(name));
+                return Optional.of(
+                        "tap device %s is down; run `ip link set %s up`".formatted(name, ShellWords.quoted(name)));
             }
             if (master.isEmpty() && countBridged() < bridgedMin) {
-                return Optional.of(
-                        "tap device %1$s is on no bridge; run `ip link set %1$s master BRIDGE`".formatted(name));
+                return Optional.of("tap device %s is on no bridge; run `ip link set %s master BRIDGE`"
+                        .formatted(name, ShellWords.quoted(name)));
             }
             if (!master.isEmpty() && !master.equals(OPEN_VSWITCH) && !up.containsKey(master)) {
-                return Optional.of("tap device %s is on the bridge %2$s, which is down; run `ip link set %2$s up`"
-                        .formatted(name, master));
+                return Optional.of("tap device %s is on the bridge %s, which is down; run `ip link set %s up`"
+                        .formatted(name, master, ShellWords.quoted(master)));
             }
         }
         return Optional.empty();

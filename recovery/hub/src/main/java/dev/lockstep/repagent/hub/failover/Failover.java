@@ -4,6 +4,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.journal.Damage;
 import dev.lockstep.block.journal.Segment;
+import dev.lockstep.block.text.ShellWords;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.MessageChannel;
@@ -220,7 +221,7 @@ public final class Failover implements AgentConnections.FailbackRunner {
             throw new IOException(
                     ("%s has already been recovered. To discard all that its guest has written on the hub, "
                                     + "run: lockstep hub failover %s --force%s")
-                            .formatted(name, name, when == null ? "" : " --at " + when));
+                            .formatted(name, name, when == null ? "" : " --at " + ShellWords.quoted(when)));
         }
     }
 

@@ -8,6 +8,7 @@ import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.overlay.BufferOverlay;
 import dev.lockstep.block.overlay.DurableStore;
+import dev.lockstep.block.text.ShellWords;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.file.Path;
@@ -59,12 +60,8 @@ final class OverlayStamp extends FilterDevice {
     }
 
     private static IOException mismatch(Path path, long size, String effect) {
-        return new IOException("%s does not match its map. %s. To use the disk as it is, run: truncate -s %d '%s'"
-                .formatted(
-                        path.getFileName(),
-                        effect,
-                        size,
-                        path.toAbsolutePath().toString().replace("'", "'\\''")));
+        return new IOException("%s does not match its map. %s. To use the disk as it is, run: truncate -s %d %s"
+                .formatted(path.getFileName(), effect, size, ShellWords.quoted(path.toAbsolutePath())));
     }
 
     /// Returns 0 for a stamp that is unwritten or damaged.

@@ -328,7 +328,7 @@ class HubFailoverTest {
         site.startHub();
         assertThrows(IOException.class, () -> site.read("vm1/V1"));
         String error = site.status("vm1").path("error").asString();
-        assertTrue(error.contains("truncate -s %d '%s'".formatted(BYTES, file)), error);
+        assertTrue(error.contains("truncate -s %d %s".formatted(BYTES, file)), error);
         // An earlier release extends the map but not the data file, so a restore would lose its writes.
         assertTrue(error.contains("after a downgrade, nothing is missing"), error);
 
@@ -384,8 +384,7 @@ class HubFailoverTest {
         assertThrows(IOException.class, () -> site.read("vm1/V1"));
         String error = site.status("vm1").path("error").asString();
         Path file = map.resolveSibling("V1.recovered.data");
-        assertTrue(
-                error.contains("lacks 4 KiB") && error.contains("truncate -s %d '%s'".formatted(BYTES, file)), error);
+        assertTrue(error.contains("lacks 4 KiB") && error.contains("truncate -s %d %s".formatted(BYTES, file)), error);
 
         site.stopHub();
         Files.write(file, Arrays.copyOf(Files.readAllBytes(file), BYTES));
