@@ -111,11 +111,13 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
 
     @Override
     public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
+        int length = source.remaining();
         Child child = enter();
         try {
             child.write(offset, source, flags);
         } finally {
             leave();
+            reportChange(offset, length);
         }
     }
 
@@ -157,6 +159,7 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
             child.zero(offset, length, flags);
         } finally {
             leave();
+            reportChange(offset, length);
         }
     }
 
@@ -167,6 +170,7 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
             child.discard(offset, length);
         } finally {
             leave();
+            reportChange(offset, length);
         }
     }
 
@@ -222,10 +226,12 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
         if (child == null) {
             return false;
         }
+        int length = source.remaining();
         try {
             return child.writeNow(offset, source);
         } finally {
             leave();
+            reportChange(offset, length);
         }
     }
 
@@ -265,6 +271,7 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
             return child.storeNow(offset, length, pipe);
         } finally {
             leave();
+            reportChange(offset, length);
         }
     }
 
@@ -275,7 +282,7 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
 
     /// Starts a read; see [#startWrite]. The buffer's position does not move.
     public Pending startRead(long offset, ByteBuffer buffer) throws BlockException {
-        return begin(child -> child.startRead(offset, buffer));
+        return begin(offset, 0, child -> child.startRead(offset, buffer));
     }
 
     /// Starts a write, which the caller must await. If the device is not [Startable], the write runs when it is
@@ -283,17 +290,17 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
     ///
     /// @throws BlockException if the write was not started; there is then nothing to await
     public Pending startWrite(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
-        return begin(child -> child.startWrite(offset, source, flags));
+        return begin(offset, source.remaining(), child -> child.startWrite(offset, source, flags));
     }
 
     /// Starts a zero request; see [#startWrite].
     public Pending startZero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
-        return begin(child -> child.startZero(offset, length, flags));
+        return begin(offset, length, child -> child.startZero(offset, length, flags));
     }
 
     /// Starts a flush; see [#startWrite].
     public Pending startFlush() throws BlockException {
-        return begin(Child::startFlush);
+        return begin(0, 0, Child::startFlush);
     }
 
     /// Updates the cached size. Requests in flight are not affected.
@@ -458,6 +465,7 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
                 throw new IllegalArgumentException("%s has %d bytes, %s has %d"
                         .formatted(description(), size(), device.description(), device.size()));
             }
+            next.writes().watch(this, target.writes().watch(this, null));
             target = next.withSize(target.size());
             failure = lastingFailure;
         } finally {
@@ -497,6 +505,21 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
         } finally {
             turnstile.lock.unlock();
         }
+    }
+
+    /// Sets or removes the watcher of the changes that other edges make to this edge's node, also after a replacement.
+    public void watchOthers(WriteMark.@Nullable Watcher watcher) {
+        turnstile.lock.lock();
+        try {
+            target.writes().watch(this, watcher);
+        } finally {
+            turnstile.lock.unlock();
+        }
+    }
+
+    /// Follows each request that may have changed a range, before its caller learns the result.
+    void reportChange(long offset, long length) {
+        target.writes().changed(this, offset, length);
     }
 
     /// Sets the listener for the next [#reportCorruption]. It runs on a request's thread and must
@@ -540,12 +563,12 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
         Pending begin(Child child) throws BlockException;
     }
 
-    /// Enters the gate for an asynchronous request.
-    private Pending begin(Beginning request) throws BlockException {
+    /// Enters the gate for an asynchronous request, which changes `changedBytes` at `offset`.
+    private Pending begin(long offset, long changedBytes, Beginning request) throws BlockException {
         Child child = enter();
         boolean begun = false;
         try {
-            Pending pending = new EnteredRequest(this, request.begin(child));
+            Pending pending = new EnteredRequest(this, request.begin(child), offset, changedBytes);
             begun = true;
             return pending;
         } finally {

@@ -21,6 +21,7 @@ record GatedUnit(Gate gate, Child child, long offset, long length, Compressed un
             now.store(offset, length, unit);
         } finally {
             gate.leave();
+            gate.reportChange(offset, length);
         }
     }
 

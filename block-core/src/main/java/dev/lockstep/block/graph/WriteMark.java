@@ -4,6 +4,8 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.bitmap.BitmapFile;
 import dev.lockstep.block.bitmap.DirtyBitmaps;
+import java.util.Map;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.atomic.AtomicReference;
 import org.jspecify.annotations.Nullable;
@@ -19,6 +21,16 @@ public final class WriteMark {
     private final AtomicReference<@Nullable DirtyBitmaps> bitmaps = new AtomicReference<>();
     private volatile @Nullable BitmapFile kept;
     private final AtomicReference<@Nullable BlockException> loss = new AtomicReference<>();
+
+    /// By the edge whose user has a cache.
+    private final Map<Gate, Watcher> watchers = new ConcurrentHashMap<>();
+
+    /// Keeps a cache of the node's data valid.
+    @FunctionalInterface
+    public interface Watcher {
+        /// Called on the writing thread, after a change and before its acknowledgement. It may block only briefly.
+        void changed(long offset, long length);
+    }
 
     /// Receives the first write beyond a threshold.
     @FunctionalInterface
@@ -131,6 +143,23 @@ public final class WriteMark {
         DirtyBitmaps marked = bitmaps.get();
         if (marked != null) {
             marked.resize(bytes);
+        }
+    }
+
+    /// Sets or removes an edge's watcher, and returns the previous one.
+    @Nullable
+    Watcher watch(Gate edge, @Nullable Watcher watcher) {
+        return watcher == null ? watchers.remove(edge) : watchers.put(edge, watcher);
+    }
+
+    /// Reports a completed change to the watchers of the other edges.
+    void changed(Gate writer, long offset, long length) {
+        if (length > 0 && !watchers.isEmpty()) {
+            watchers.forEach((edge, watcher) -> {
+                if (!edge.equals(writer)) {
+                    watcher.changed(offset, length);
+                }
+            });
         }
     }
 

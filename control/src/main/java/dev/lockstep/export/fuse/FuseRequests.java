@@ -52,6 +52,9 @@ final class FuseRequests {
     private static final int FOPEN_NOFLUSH = 1 << 5;
     private static final int FOPEN_PARALLEL_DIRECT_WRITES = 1 << 6;
 
+    /// Only the reads that bypass the page cache have this flag.
+    private static final int READ_LOCKOWNER = 2;
+
     private static final int FATTR_MODE = 1;
     private static final int FATTR_UID = 2;
     private static final int FATTR_GID = 4;
@@ -81,6 +84,8 @@ final class FuseRequests {
         ByteBuffer run(ByteBuffer buffer) throws IOException;
     }
 
+    final PageCache cache;
+
     private final Descriptor connection;
     private final ExportedFile file;
     private final BlockingRequests blocking;
@@ -100,6 +105,7 @@ final class FuseRequests {
         this.blocking = blocking;
         this.calls = calls;
         this.requestBytesMax = requestBytesMax;
+        cache = new PageCache(connection);
         allocateBuffers();
     }
 
@@ -146,7 +152,12 @@ final class FuseRequests {
     /// @param lateCall the request's call of the fast path, if that hangs
     private void dispatch(int opcode, long id, @Nullable BooleanSupplier lateCall) throws FuseError {
         switch (opcode) {
-            case READ -> read(id, arguments.getLong(8), arguments.getInt(16), lateCall == null);
+            case READ -> {
+                if ((arguments.getInt(20) & READ_LOCKOWNER) == 0) {
+                    cache.setUsed(true);
+                }
+                read(id, arguments.getLong(8), arguments.getInt(16), lateCall == null);
+            }
             case WRITE -> write(id, arguments.getLong(8), arguments.getInt(16), arguments.getInt(32), lateCall);
             case INIT -> reply(id, negotiate(arguments.getInt(8), arguments.getInt(12)));
             case GETATTR -> reply(id, attributes(data, file.truncation.sizeFor(request.getInt(32), file.size())));
@@ -154,7 +165,10 @@ final class FuseRequests {
             case SETATTR -> setAttributes(id, arguments.getInt(0));
             case OPEN -> open(id, arguments.getInt(0), request.getInt(32));
             case RELEASE -> {
-                openFiles.decrementAndGet();
+                // The kernel empties the cache at the next open.
+                if (openFiles.decrementAndGet() == 0) {
+                    cache.setUsed(false);
+                }
                 file.truncation.end(arguments.getLong(0));
                 reply(id, body(data, 0));
             }

@@ -1,5 +1,6 @@
 package dev.lockstep.export.fuse;
 
+import dev.lockstep.block.graph.Gate;
 import dev.lockstep.export.Endpoint;
 import dev.lockstep.export.LoopCalls;
 import dev.lockstep.nbd.Export;
@@ -19,6 +20,7 @@ import org.slf4j.LoggerFactory;
 public final class FuseServer implements Endpoint {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.export");
 
+    private final Gate disk;
     private final Path mountpoint;
     private final Mount mount;
     private final FuseRequests requests;
@@ -38,6 +40,7 @@ public final class FuseServer implements Endpoint {
             throws IOException {
         this.wakeUp = wakeUp;
         this.unmounted = unmounted;
+        disk = export.root();
         mountpoint = options.mountpoint();
         mount = Mount.create(options);
         try {
@@ -54,6 +57,7 @@ public final class FuseServer implements Endpoint {
         ExportedFile file = new ExportedFile(export, space, options.growable(), mount.allowsOthers());
         requests =
                 new FuseRequests(mount.connection(), file, blocking, new LoopCalls(threads), options.requestBytesMax());
+        disk.watchOthers(requests.cache);
         threads.start();
     }
 
@@ -100,6 +104,7 @@ public final class FuseServer implements Endpoint {
     /// @param result the negated error number of the last read
     private void end(long result) {
         blocking.awaitAll();
+        disk.watchOthers(null);
         mount.connection().close();
         wakeUp.close();
         if (ending.compareAndSet(false, true)) {

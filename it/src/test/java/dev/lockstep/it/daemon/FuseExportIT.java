@@ -159,6 +159,23 @@ class FuseExportIT {
     }
 
     @Test
+    void cached_reads_follow_other_clients_and_a_write_beyond_the_end_finds_no_space() throws IOException {
+        Files.copy(Lockstep.ROOT.resolve("it/rigs/fuse-checks"), directory.resolve("checks"));
+        try (StorageDaemon daemon = start("qcow2", "");
+                Monitor monitor = daemon.monitor()) {
+            monitor.execute("nbd-server-start", """
+                {"addr": {"type": "unix", "data": {"path": "nbd.sock"}}}""");
+            monitor.execute("block-export-add", """
+                {"type": "nbd", "id": "n", "node-name": "d", "writable": true}""");
+            String check = "python3 checks 'the file' 'nbd+unix:///d?socket=nbd.sock'";
+            shell(check);
+            monitor.execute("blockdev-snapshot-sync", """
+                {"node-name": "d", "snapshot-file": "top", "snapshot-node-name": "top"}""");
+            shell(check);
+        }
+    }
+
+    @Test
     void appends_to_a_growable_file_leave_no_gaps() throws IOException {
         try (StorageDaemon _ = start("qcow2", ",growable=on")) {
             shell("""
