@@ -99,7 +99,13 @@ public final class PartitionTable {
     private final List<Partition> partitions = new ArrayList<>();
     private long backupEnd;
     private boolean isMbr;
+    private int nextLogical = FIRST_LOGICAL;
+
+    /// Why a partition may be missing from the list, or why the list is in doubt.
     private @Nullable String damage;
+
+    /// Whether the damage also concerns the partitions that were found.
+    private boolean isInDoubt;
 
     /// Reads the table of a disk.
     ///
@@ -133,7 +139,8 @@ public final class PartitionTable {
         int otherBytes = assumedBytes == SECTOR_BYTES ? LARGE_SECTOR_BYTES : SECTOR_BYTES;
         PartitionTable assumed = new PartitionTable(disk, assumedBytes);
         PartitionTable other = new PartitionTable(disk, otherBytes);
-        if (other.damage != null || other.requiredBytes() > disk.size()) {
+        // Damage with both sizes, as on a truncated disk, rules out neither.
+        if (assumed.damage == null && (other.damage != null || other.requiredBytes() > disk.size())) {
             return assumed;
         }
         int forAssumed = assumed.countKnownContents();
@@ -179,14 +186,14 @@ public final class PartitionTable {
 
     /// Returns a raw node for a partition. Its range stays the same if the table changes later.
     ///
-    /// @throws BlockException with the list of partitions, if the table is damaged or has no such partition
+    /// @throws BlockException with the list of partitions, if the table has no intact entry with that number
     public RawDevice open(int number) throws BlockException {
         Partition found = partitions.stream()
                 .filter(it -> it.number() == number)
                 .findFirst()
                 .orElse(null);
         String cause;
-        if (damage != null) {
+        if (damage != null && (found == null || isInDoubt)) {
             cause = damage + ". Check the sector size, repair the table, or select a range by its offset and size";
         } else if (partitions.isEmpty()) {
             cause = "the disk has no MBR or GPT partitions. Use the whole disk";
@@ -236,7 +243,7 @@ public final class PartitionTable {
     /// next record to the extended partition.
     private void readLogical(Partition extended, int sectorBytes) throws BlockException {
         Set<Long> seen = new HashSet<>();
-        for (Partition next = extended; next != null && damage == null; ) {
+        for (Partition next = extended; next != null; ) {
             Partition link = next;
             long offset = link.offset();
             next = null;
@@ -247,8 +254,7 @@ public final class PartitionTable {
                 if (!entry.isUsed()) {
                     continue;
                 }
-                int number = Math.max(FIRST_LOGICAL, partitions.getLast().number() + 1);
-                Partition logical = entry.at(number, entry.isExtended() ? extended.offset() : offset, sectorBytes);
+                Partition logical = entry.at(nextLogical, entry.isExtended() ? extended.offset() : offset, sectorBytes);
                 // The last two entries may contain garbage, which Linux recognizes by these limits.
                 boolean isSpare = slot >= 2;
                 long limit = isSpare ? Math.min(link.end(), extended.end()) : extended.end();
@@ -256,11 +262,14 @@ public final class PartitionTable {
                     next = next == null ? logical : next;
                 } else if (entry.first() > 0 && logical.end() <= limit) {
                     partitions.add(logical);
-                } else {
-                    isValid &= isSpare && logical.end() > limit;
+                    nextLogical++;
+                } else if (!isSpare || logical.end() <= limit) {
+                    // A misplaced partition takes its number, as in Linux.
+                    isValid = false;
+                    nextLogical++;
                 }
             }
-            damage = isValid ? null : "the chain of logical partitions is damaged at offset " + offset;
+            damage = isValid ? damage : "the chain of logical partitions is damaged at offset " + offset;
         }
     }
 
@@ -269,11 +278,13 @@ public final class PartitionTable {
             if (readGptAt(1, sectorBytes)) {
                 if (givenSectorBytes != 0 && givenSectorBytes != sectorBytes) {
                     damage = "the GPT has sectors of %d bytes, not %d".formatted(sectorBytes, givenSectorBytes);
+                    isInDoubt = true;
                 }
                 return;
             }
         }
         // As in Linux, the backup does not replace the primary GPT: it may be outdated.
+        isInDoubt = true;
         damage = "the GPT and its backup are damaged";
         for (int sectorBytes : SECTOR_SIZES) {
             if (readGptAt(disk.size() / sectorBytes - 1, sectorBytes)) {

@@ -169,11 +169,43 @@ class PartitionTableTest {
 
     @ParameterizedTest
     @CsvSource({"1, 5, 0, 2", "1, 5, 700, 2", "1, 5, -1, 2", "0, 131, 1, 1900", "0, 131, 0, 1"})
-    void a_loop_a_dangling_link_and_a_misplaced_logical_partition_are_damage(
-            int slot, int type, int first, int sectors) {
+    void a_loop_a_dangling_link_and_a_misplaced_logical_partition_are_damage(int slot, int type, int first, int sectors)
+            throws BlockException {
         putChain(2);
         putMbrEntry(102, slot, type, first, sectors);
-        assertRejected(1, "the chain of logical partitions is damaged", "5 (offset 51712, size 512)");
+        assertRejected(slot == 0 ? 6 : 7, "the chain of logical partitions is damaged", "5 (offset 51712, size 512)");
+        assertEquals("10+20", range(1));
+        assertEquals("101+1", range(5));
+    }
+
+    @Test
+    void a_misplaced_logical_partition_takes_its_number() throws BlockException {
+        putChain(3);
+        putMbrEntry(102, 0, LINUX, 1, 1900);
+        assertRejected(6, "is damaged at offset 52224");
+        assertEquals("105+1", range(7));
+    }
+
+    @Test
+    void a_damaged_gpt_entry_does_not_block_another() throws BlockException {
+        putGpt();
+        image.putLong(2 * SECTOR, 1);
+        seal(1, 2);
+        assertRejected(1, "entry 1 of the GPT is damaged");
+        assertEquals("64+64", range(3));
+    }
+
+    @Test
+    void a_chain_that_is_cut_off_does_not_decide_the_sector_size() throws BlockException {
+        putMbrEntry(0, 0, LINUX, 8, 64);
+        putMbrEntry(0, 1, EXTENDED, SECTORS, 64);
+        byte[] magic = "XFSB".getBytes(StandardCharsets.US_ASCII);
+        image.put(8 * 4096, magic);
+        BlockException error = assertThrows(BlockException.class, () -> PartitionTable.detect(disk(), 0));
+        assertTrue(String.valueOf(error.getMessage()).contains("--sector-size 4096"), error::toString);
+
+        image.putInt(8 * 4096, 0).put(8 * SECTOR, magic);
+        assertEquals(64 * SECTOR, PartitionTable.detect(disk(), 0).open(1).size());
     }
 
     @Test
@@ -183,7 +215,8 @@ class PartitionTableTest {
         FaultDevice.Rule reads = counted.add(Fault.delay(Duration.ZERO));
         PartitionTable _ = new PartitionTable(new Gate(counted), 0);
         assertEquals(257, reads.hits());
-        assertRejected(5, "is damaged", " and 226 more");
+        assertRejected(261, "is damaged", " and 226 more");
+        assertEquals("611+1", range(260));
     }
 
     @Test
