@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.NegativeAnswer;
+import dev.lockstep.block.QuotaExceeded;
 import dev.lockstep.nbd.ReceivedRequest.Command;
 import java.io.IOException;
 import java.util.ArrayDeque;
@@ -38,6 +39,15 @@ class FailureLogTest {
         nanos += FailureLog.INTERVAL.toNanos();
         log.warn("a", "third");
         assertEquals(List.of("first", "other", "third (1 more since this was last logged)"), lines());
+    }
+
+    @Test
+    void an_overlay_at_its_limit_has_its_own_advice_and_hides_no_full_drive() {
+        var kind = BlockException.Kind.NO_SPACE;
+        log.requestFailed(Command.WRITE, "a", new BlockException(kind, "limit", new QuotaExceeded()));
+        log.requestFailed(Command.WRITE, "a", new BlockException(kind, "drive"));
+        assertTrue(lines().getFirst().contains("limit; raise --overlay-limit"), lines()::toString);
+        assertTrue(lines().getLast().contains("drive; free space"), lines()::toString);
     }
 
     @Test

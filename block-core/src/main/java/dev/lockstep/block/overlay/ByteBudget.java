@@ -41,7 +41,8 @@ public final class ByteBudget {
 
     /// Returns the error of a request for which [#reserve] has failed.
     BlockException exhausted(BlockDevice device, String operation, long offset, long length) {
-        String reason = "the buffers are full, %d of %d bytes are in use".formatted(used(), limit);
+        String reason = "%s, %d of %d bytes are in use"
+                .formatted(isQuota ? "it has reached its limit" : "the buffers are full", used(), limit);
         BlockException full = BlockException.at(Kind.NO_SPACE, device, operation, offset, length, reason);
         return isQuota ? new BlockException(Kind.NO_SPACE, full.getMessage(), new QuotaExceeded()) : full;
     }
