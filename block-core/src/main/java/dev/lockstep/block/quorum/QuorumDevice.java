@@ -225,6 +225,7 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
     ///
     /// @throws BlockException if its size or name is not acceptable
     public void add(ChildSource child) throws BlockException {
+        membership.followFiles();
         Voter _ = membership.add(child, null);
     }
 

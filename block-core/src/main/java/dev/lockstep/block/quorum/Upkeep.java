@@ -136,6 +136,7 @@ final class Upkeep {
             boolean hasChecksumsToWrite = maintainChecksums(sweeps, isEager);
             io.store.refresh();
             if (sweeps) {
+                membership.followFiles();
                 ledger.voters().forEach(this::checkPlace);
                 io.store.sweep(io.locks);
             }

@@ -366,6 +366,19 @@ public final class Membership {
         }
     }
 
+    /// Follows the children whose file a job has replaced below a filter, as the commit of a COLO secondary does.
+    /// Their gates do not show that.
+    public void followFiles() throws BlockException {
+        for (Voter voter : ledger.voters()) {
+            boolean isLocal = voter.isReady() && voter.source.file() != null;
+            if (isLocal && !Voter.placeOf(voter.source).equals(voter.image.place())) {
+                try (var _ = io.lockAll()) {
+                    follow(voter);
+                }
+            }
+        }
+    }
+
     private void follow(Voter voter) throws BlockException {
         if (voter.gate().device().equals(mirrored)) {
             mirrored = null;
