@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import java.nio.ByteBuffer;
 import java.nio.file.Files;
@@ -218,6 +219,96 @@ class ReplicationPathTest extends DaemonFixture {
     void a_secondary_that_its_guest_has_left_does_not_start(String node) throws Exception {
         moveGuest(secondary, node, "snapshot");
         secondary.assertRejected("writes bypass", "xen-set-replication", START_SECONDARY);
+    }
+
+    /// Adds a link to the quorum `top` without a `replication` node, as QEMU's manual does.
+    private static void joinPlain(DaemonFixture host, DaemonFixture peer, String export) throws Exception {
+        host.add(
+                "nbd0",
+                "nbd",
+                "'export': '%s', 'detect-zeroes': 'on', 'server': {'type': 'unix', 'path': '%s'}"
+                        .formatted(export, peer.directory.resolve("nbd.sock")));
+        host.run("x-blockdev-change", "{'parent': 'top', 'node': 'nbd0'}");
+    }
+
+    private void awaitPlainInSync() throws Exception {
+        await().pollDelay(Duration.ZERO)
+                .until(() -> run("quorum-status", "{}").at("/0/healthy").asBoolean());
+        assertEquals("", problem());
+    }
+
+    @Test
+    void a_plain_replica_is_reported_from_the_loss_of_its_link_until_replication_stops() throws Exception {
+        secondary.run("xen-set-replication", START_SECONDARY);
+        joinPlain(this, secondary, "target");
+        assertEquals("", problem());
+
+        secondary.daemon.unexport("target");
+        write("top", 0, 1);
+        assertTrue(problem().contains("the replica 'nbd0' may lack writes"), problem());
+
+        run("x-blockdev-change", "{'parent': 'top', 'child': 'children.1'}");
+        run("blockdev-del", "{'node-name': 'nbd0'}");
+        assertTrue(problem().contains("its replica was deleted"), problem());
+        run("xen-set-replication", "{'enable': false, 'primary': true, 'failover': true}");
+        assertEquals("", problem());
+    }
+
+    @Test
+    @Slow
+    void a_plain_replica_that_returns_is_reported_until_it_has_every_write() throws Exception {
+        secondary.run("xen-set-replication", START_SECONDARY);
+        joinPlain(this, secondary, "target");
+        awaitPlainInSync();
+
+        secondary.daemon.unexport("target");
+        await().until(() -> !problem().isEmpty());
+        write("top", 0, 1);
+        secondary.export("target", "disk");
+        await().atMost(Duration.ofMinutes(1)).until(() -> problem().isEmpty());
+        assertEquals(1, secondary.read("target", 0));
+    }
+
+    @Test
+    void the_first_comparison_of_a_plain_replica_is_not_an_error() throws Exception {
+        write("top", 0, 1);
+        secondary.write("target", 0, 1);
+        joinPlain(this, secondary, "target");
+        assertEquals("", problem());
+    }
+
+    @Test
+    void a_plain_link_to_the_secondary_guests_disk_is_reported() throws Exception {
+        secondary.run("xen-set-replication", START_SECONDARY);
+        joinPlain(this, secondary, "guest");
+        assertTrue(problem().contains("Link it to the export of the target disk"), problem());
+    }
+
+    @Test
+    void a_mirror_that_stores_the_primarys_disk_has_no_replica() throws Exception {
+        daemon.unexport("top");
+        add("guest", "quorum", QUORUM.formatted("top"));
+        joinPlain(this, secondary, "target");
+        secondary.daemon.unexport("target");
+        await().until(() -> run("query-quorum", "{}").toString().contains("Repair its storage"));
+        assertEquals("", problem());
+    }
+
+    @Test
+    @Slow
+    void a_survivor_with_a_plain_replica_is_redundant_and_healthy() throws Exception {
+        secondary.run("xen-set-replication", START_SECONDARY);
+        secondary.run("xen-set-replication", "{'enable': false, 'primary': false, 'failover': true}");
+        await().until(() -> secondary.run("query-replication", "{}").toString().contains("committed"));
+        joinPlain(secondary, this, "top");
+
+        // The quorum looks for its children's files every five seconds.
+        await().atMost(Duration.ofMinutes(1))
+                .during(Duration.ofSeconds(7))
+                .until(() ->
+                        !secondary.run("query-disk-health", "{}").toString().contains("false"));
+        secondary.run("x-blockdev-change", "{'parent': 'top', 'child': 'children.1'}");
+        secondary.run("blockdev-del", "{'node-name': 'nbd0'}");
     }
 
     @Test

@@ -127,6 +127,8 @@ final class ChildDiagnosis {
         } else {
             state = io.ledger.nextUnsettled(0).first() < io.ledger.size() ? State.RECONCILING : State.IN_SYNC;
         }
+        boolean isCompared = state == State.OUTDATED && voter.excused != null && voter.excused.isEmpty();
+        boolean wasWrong = voter.faults.get() > 0 || voter.repairedBytes.get() > 0;
         return new ChildStatus(
                 new QuorumChild(voter.child().node(), voter.gate()),
                 voter.source.name(),
@@ -137,6 +139,7 @@ final class ChildDiagnosis {
                 damaged,
                 outdated,
                 voter.repairedBytes.get(),
+                isCompared && !wasWrong,
                 problem == null ? null : problem + warnings(io, voter));
     }
 }

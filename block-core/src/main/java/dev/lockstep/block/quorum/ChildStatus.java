@@ -11,6 +11,7 @@ import org.jspecify.annotations.Nullable;
 /// @param damagedBytes the bytes that are outdated, or were wrong or unreadable and have not been repaired
 /// @param outdatedBytes the bytes in which it may have missed a write
 /// @param repairedBytes the bytes since the start that were rewritten with the data of the other children
+/// @param isOnlyUnverified whether it is being compared, and no fault, difference or missed write is known
 /// @param problem the cause and the remedy; null if the child is healthy
 
 public record ChildStatus(
@@ -23,6 +24,7 @@ public record ChildStatus(
         long damagedBytes,
         long outdatedBytes,
         long repairedBytes,
+        boolean isOnlyUnverified,
         @Nullable String problem) {
     /// The condition of a child. The last one that applies is reported.
     public enum State {

@@ -3,9 +3,11 @@ package dev.lockstep.block.replication;
 import dev.lockstep.block.AbandonableCalls.Call;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.Polling;
 import dev.lockstep.block.graph.Change;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.quorum.ChildStatus;
 import dev.lockstep.block.replication.ReplicationDevice.Mode;
 import dev.lockstep.block.replication.SecondaryDisk.Route;
 import java.time.Duration;
@@ -171,9 +173,18 @@ public final class Replication implements AutoCloseable {
     /// Checks the replicas that have joined a quorum, and reports those that have left one. Each primary also does
     /// that periodically.
     public void trackQuorums() {
+        graph.nodes().stream()
+                .filter(it -> !PlainReplicas.of(graph, it).isEmpty())
+                .forEach(replicated::add);
         primaries().forEach(Primary::trackQuorum);
         long deadline = System.nanoTime() + CHECK_TIMEOUT.toNanos();
         primaries().forEach(primary -> primary.awaitCheck(Duration.ofNanos(deadline - System.nanoTime())));
+        // A blank plain replica counts as outdated until its quorum has found that it lacks nothing.
+        boolean _ = Polling.until(
+                Duration.ofNanos(deadline - System.nanoTime()),
+                () -> replicated.stream()
+                        .flatMap(it -> PlainReplicas.of(graph, it).stream())
+                        .noneMatch(it -> it.state() == ChildStatus.State.OUTDATED && !it.isOnlyUnverified()));
     }
 
     private List<Primary> primaries() {
@@ -393,10 +404,20 @@ public final class Replication implements AutoCloseable {
                 return disk.invalid(error).getMessage();
             }
         }
+        for (Node quorum : graph.nodes()) {
+            for (ChildStatus replica : PlainReplicas.of(graph, quorum)) {
+                String error = PlainReplicas.problem(graph, replica);
+                if (error != null) {
+                    return "node '%s': take no checkpoint, because the replica '%s' may lack writes: %s"
+                            .formatted(quorum.name(), replica.child().currentName(graph), error);
+                }
+            }
+        }
         replicated.retainAll(graph.nodes());
         for (Node quorum : replicated) {
-            if (disks(_ -> true).stream()
-                    .noneMatch(disk -> !disk.isSecondary() && graph.isAbove(quorum, disk.node()))) {
+            boolean hasPrimaryNode = disks(_ -> true).stream()
+                    .anyMatch(disk -> !disk.isSecondary() && graph.isAbove(quorum, disk.node()));
+            if (!hasPrimaryNode && PlainReplicas.of(graph, quorum).isEmpty()) {
                 return "node '%s': its replica was deleted. Take no checkpoint; add a new one, or stop replication"
                         .formatted(quorum.name());
             }

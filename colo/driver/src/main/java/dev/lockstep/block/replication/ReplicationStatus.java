@@ -48,14 +48,19 @@ public record ReplicationStatus(
                 commit == null ? 0 : commit.totalBytes());
     }
 
-    /// Whether a node above a promoted secondary also writes to a working primary node.
+    /// Whether a node above a promoted secondary also writes to a replica that is in sync.
     private static boolean hasNewReplica(Graph graph, Node promoted) {
-        List<Node> nodes = graph.nodes();
-        return nodes.stream()
-                .filter(node -> node.bare() instanceof ReplicationDevice device
-                        && device.role() instanceof Primary primary
-                        && primary.isInSync())
-                .anyMatch(replica ->
-                        nodes.stream().anyMatch(top -> graph.isAbove(top, replica) && graph.isAbove(top, promoted)));
+        return graph.nodes().stream()
+                .filter(top -> graph.isAbove(top, promoted))
+                .anyMatch(top -> hasReplica(graph, top));
+    }
+
+    private static boolean hasReplica(Graph graph, Node top) {
+        return PlainReplicas.of(graph, top).stream().anyMatch(it -> PlainReplicas.isInSync(graph, it))
+                || graph.nodes().stream()
+                        .filter(node -> node.bare() instanceof ReplicationDevice device
+                                && device.role() instanceof Primary primary
+                                && primary.isInSync())
+                        .anyMatch(replica -> graph.isAbove(top, replica));
     }
 }
