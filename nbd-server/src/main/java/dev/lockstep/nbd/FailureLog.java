@@ -99,7 +99,7 @@ public final class FailureLog {
                     QuotaExceeded.isCauseOf(e) ? "raise --overlay-limit, or reset that overlay" : remedy(e.kind());
             write(
                     Level.WARN,
-                    List.of(operation, remedy),
+                    List.of(operation, e.kind(), remedy),
                     () -> "%s: %s; %s".formatted(operation, e.getMessage(), remedy),
                     null);
         } else if (cause instanceof OutOfMemoryError) {
