@@ -1,6 +1,5 @@
 package dev.lockstep.colo.machine.members;
 
-import dev.lockstep.block.text.ShellWords;
 import dev.lockstep.colo.machine.Advice;
 import dev.lockstep.colo.machine.DiskIdentity;
 import dev.lockstep.colo.machine.Event;
@@ -344,7 +343,7 @@ final class Election {
         } else {
             Optional<String> obstacle = t.peer.connected || hearsOfPrimary(t.node, t.nanos)
                     ? Optional.of("the primary is still running, so run `lockstep colo switchover --to %s` there"
-                            .formatted(ShellWords.quoted(t.name())))
+                            .formatted(t.name()))
                     : obstacle(t.node, t.nanos);
             if (obstacle.isPresent() && !order.force()) {
                 t.reject(requester, obstacle.get() + Advice.FORCE_HINT);
