@@ -1,7 +1,10 @@
 package dev.lockstep.block;
 
+import dev.lockstep.block.posix.Libc;
+import java.lang.foreign.MemorySegment;
 import java.lang.ref.WeakReference;
 import java.nio.ByteBuffer;
+import java.nio.ByteOrder;
 import java.util.Deque;
 import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
@@ -10,16 +13,22 @@ import java.util.concurrent.atomic.AtomicLong;
 
 /// Page-aligned direct buffers in sizes that are powers of two. Thread-safe.
 ///
-/// It keeps at most [Budgets#IDLE_BUFFERS]. Only a garbage collection frees the others, and large transfers cause
-/// none, so the pool reuses those too until then.
+/// It keeps at most [Budgets#IDLE_BUFFERS]. The others return their pages to the system at once. Only a garbage
+/// collection frees their addresses, and large transfers cause none, so the pool reuses those too until then.
 public final class BufferPool {
+    /// The pool of the process.
+    public static final BufferPool SHARED = new BufferPool();
+
     private static final int SMALLEST_BYTES = 4096;
+    private static final int MADV_DONTNEED = 4;
 
     private final Map<Integer, Deque<ByteBuffer>> free = new ConcurrentHashMap<>();
     private final Map<Integer, Deque<WeakReference<ByteBuffer>>> dropped = new ConcurrentHashMap<>();
     private final AtomicLong keptBytes = new AtomicLong();
 
-    /// Returns a buffer whose limit is `bytes`.
+    BufferPool() {}
+
+    /// Returns a big-endian buffer whose limit is `bytes`. The one used last is most likely in the processor's cache.
     public ByteBuffer take(int bytes) {
         int capacity = Math.max(SMALLEST_BYTES, Integer.highestOneBit(bytes - 1) << 1);
         ByteBuffer kept = listOf(capacity).pollFirst();
@@ -38,20 +47,33 @@ public final class BufferPool {
                 return buffer;
             }
         }
+        GarbageLimit.countBuffer(capacity);
         return CopyBuffers.allocate(capacity);
     }
 
-    /// Takes back a buffer that nothing uses any more. A full pool drops its largest buffers first.
+    /// Takes back a buffer that nothing uses any more. A full pool drops other sizes first, from the largest down.
     public void release(ByteBuffer buffer) {
-        keptBytes.addAndGet(buffer.capacity());
-        listOf(buffer.capacity()).addFirst(buffer);
-        for (int capacity = 1 << 30; capacity > 0 && keptBytes.get() > Budgets.IDLE_BUFFERS; capacity /= 2) {
-            for (ByteBuffer last;
-                    keptBytes.get() > Budgets.IDLE_BUFFERS
-                            && (last = listOf(capacity).pollLast()) != null; ) {
-                keptBytes.addAndGet(-capacity);
-                droppedOf(capacity).addFirst(new WeakReference<>(last));
+        int released = buffer.capacity();
+        listOf(released).addFirst(buffer.order(ByteOrder.BIG_ENDIAN));
+        if (keptBytes.addAndGet(released) > Budgets.IDLE_BUFFERS) {
+            for (int capacity = 1 << 30; capacity >= SMALLEST_BYTES; capacity /= 2) {
+                if (capacity != released) {
+                    dropExcess(capacity);
+                }
             }
+            dropExcess(released);
+        }
+    }
+
+    private void dropExcess(int capacity) {
+        for (ByteBuffer last;
+                keptBytes.get() > Budgets.IDLE_BUFFERS
+                        && (last = listOf(capacity).pollLast()) != null; ) {
+            keptBytes.addAndGet(-capacity);
+            // The kernel would round a part of a page up.
+            long address = MemorySegment.ofBuffer(last.clear()).address();
+            int _ = Libc.call("madvise", address, capacity & -Libc.PAGE_BYTES, MADV_DONTNEED);
+            droppedOf(capacity).addFirst(new WeakReference<>(last));
         }
     }
 

@@ -2,28 +2,19 @@ package dev.lockstep.block;
 
 import dev.lockstep.block.posix.Libc;
 import java.nio.ByteBuffer;
-import java.util.Deque;
-import java.util.concurrent.LinkedBlockingDeque;
 
-/// A pool of direct buffers for copying. Allocating one costs more than a small copy. Thread-safe.
+/// Direct buffers for copying, from the shared [BufferPool]. Allocating one costs more than a small copy. Thread-safe.
 public final class CopyBuffers {
     /// The size of a buffer, a multiple of all common cluster sizes.
     public static final int BYTES = 256 << 10;
 
     private static final int PAGE_BYTES = Libc.PAGE_BYTES;
 
-    /// Limits idle buffers to 4 MiB. The number in use is not limited.
-    private static final int KEPT_MAX = 16;
-
-    /// A stack, because the buffer that was used last is most likely in the processor's cache.
-    private static final Deque<ByteBuffer> KEPT = new LinkedBlockingDeque<>(KEPT_MAX);
-
     private CopyBuffers() {}
 
     /// Returns a buffer of [#BYTES] bytes, which the caller passes to [#giveBack].
     public static ByteBuffer take() {
-        ByteBuffer kept = KEPT.pollFirst();
-        return kept == null ? allocate(BYTES) : kept.clear();
+        return BufferPool.SHARED.take(BYTES);
     }
 
     /// Allocates a page-aligned direct buffer, as all large transfers should use.
@@ -38,6 +29,6 @@ public final class CopyBuffers {
 
     /// Returns a buffer to the pool. The caller must not use it again.
     public static void giveBack(ByteBuffer buffer) {
-        KEPT.offerFirst(buffer);
+        BufferPool.SHARED.release(buffer);
     }
 }

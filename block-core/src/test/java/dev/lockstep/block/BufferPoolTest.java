@@ -1,6 +1,7 @@
 package dev.lockstep.block;
 
 import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertSame;
 
 import java.lang.ref.WeakReference;
@@ -28,13 +29,14 @@ class BufferPoolTest {
     }
 
     @Test
-    void a_dropped_buffer_is_reused_until_it_is_collected() {
+    void a_dropped_buffer_returns_its_pages_and_is_reused_until_it_is_collected() {
         BufferPool pool = new BufferPool();
         int bytes = (int) Budgets.IDLE_BUFFERS + 1;
         ByteBuffer dropped = pool.take(bytes);
-        pool.release(dropped);
+        pool.release(dropped.put(0, (byte) 1));
 
         assertSame(dropped, pool.take(bytes));
+        assertEquals(0, dropped.get(0));
     }
 
     private static WeakReference<ByteBuffer> takeAndRelease(BufferPool pool, int bytes) {

@@ -1,7 +1,7 @@
 package dev.lockstep.block.checksum;
 
 import dev.lockstep.block.BlockException;
-import dev.lockstep.block.CopyBuffers;
+import dev.lockstep.block.BufferPool;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.RangeLock;
@@ -43,6 +43,7 @@ public final class ChecksumFile {
     static final int PAGE_BLOCKS = 1024;
 
     private static final byte[] ZEROES = new byte[BLOCK_BYTES];
+    private static final int[] ZERO_PAGE = new int[PAGE_BLOCKS];
     private static final int ZERO_CRC = crc(ByteBuffer.wrap(ZEROES));
     private static final int EXTENTS_MAX = 1024;
 
@@ -63,7 +64,8 @@ public final class ChecksumFile {
     /// Not in use until the file's user opens them.
     final SectorSeals seals;
 
-    /// The pages that differ from the file, by number. The cache has the same array or none.
+    /// The pages that differ from the file, by number. The cache has an equal page or none. An array is reused after
+    /// its removal, which takes its monitor, so a reader needs either that or the lock of the page.
     private final ConcurrentSkipListMap<Long, int[]> dirty = new ConcurrentSkipListMap<>();
 
     /// The dirty pages that have not been read yet, each with the indexes of its valid checksums. The cache has none.
@@ -166,16 +168,17 @@ public final class ChecksumFile {
             long number = (first + done) / PAGE_BLOCKS;
             int index = (int) ((first + done) % PAGE_BLOCKS);
             length = Math.min(count - done, PAGE_BLOCKS - index);
-            int[] page = cached(number);
-            if (page == null) {
-                try (var hold = lock(number, mayBlock)) {
-                    page = hold == null ? null : load(number, mayBlock);
+            if (cache.read(key, number, index, checksums, done, length)
+                    || readDirty(number, index, checksums, done, length)) {
+                continue;
+            }
+            try (var hold = lock(number, mayBlock)) {
+                int[] page = hold == null ? null : load(number, mayBlock);
+                if (page == null) {
+                    return null;
                 }
+                System.arraycopy(page, index, checksums, done, length);
             }
-            if (page == null) {
-                return null;
-            }
-            System.arraycopy(page, index, checksums, done, length);
         }
         return checksums;
     }
@@ -209,16 +212,15 @@ public final class ChecksumFile {
                 if (page == null && hold != null && mayDefer) {
                     // The attempt has made the kernel begin the read.
                     partial.computeIfAbsent(number, _ -> new BitSet()).set(index, index + length);
-                    markDirty(number, new int[PAGE_BLOCKS]);
-                    page = dirty.get(number);
+                    page = markDirty(number, ZERO_PAGE);
                 }
                 if (page == null) {
                     return false;
                 }
                 if (seals.trust(first + done, first + done + length)
                         || !Arrays.equals(checksums, done, done + length, page, index, index + length)) {
-                    System.arraycopy(checksums, done, page, index, length);
-                    markDirty(number, page);
+                    System.arraycopy(checksums, done, markDirty(number, page), index, length);
+                    cache.update(key, number, index, checksums, done, length);
                 }
             }
         }
@@ -240,38 +242,49 @@ public final class ChecksumFile {
         return mayBlock ? pages.exclusive(number, 1) : pages.tryExclusive(number, 1);
     }
 
-    private int @Nullable [] cached(long number) {
-        int[] page = cache.get(key, number);
-        if (page != null) {
-            return page;
+    /// Copies checksums of a page whose lock a slow write may hold. Returns false unless it is dirty and complete.
+    @SuppressWarnings("ReferenceEquality")
+    private boolean readDirty(long number, int index, int[] target, int at, int count) {
+        int[] page = dirty.get(number);
+        if (page == null) {
+            return false;
         }
-        page = dirty.get(number);
-        return partial.containsKey(number) ? null : page;
+        synchronized (page) {
+            boolean isValid = dirty.get(number) == page && !partial.containsKey(number);
+            System.arraycopy(page, index, target, at, isValid ? count : 0);
+            return isValid;
+        }
     }
 
-    private void markDirty(long number, int[] page) {
-        if (dirty.putIfAbsent(number, page) == null) {
-            cache.countDirty(1);
-        }
+    /// Returns the array that takes the changes of a locked page, which has some checksums unless it is dirty already.
+    private int[] markDirty(long number, int[] checksums) {
+        return dirty.computeIfAbsent(number, _ -> cache.takeDirty(checksums));
     }
 
     private void markClean(long number) {
         unsealed.remove(number);
-        if (dirty.remove(number) != null) {
-            cache.countDirty(-1);
-            partial.remove(number);
+        int[] page = dirty.get(number);
+        if (page != null) {
+            synchronized (page) {
+                dirty.remove(number);
+                partial.remove(number);
+            }
+            cache.releaseDirty(page);
         }
     }
 
-    /// Returns a page that the caller has locked; null if that would block and may not.
+    /// Returns a page that the caller has locked, as a copy unless it is dirty; null if that would block and may not.
     private int @Nullable [] load(long number, boolean mayBlock) throws BlockException {
-        int[] page = cached(number);
-        if (page != null) {
+        int[] page = dirty.get(number);
+        if (page != null && !partial.containsKey(number)) {
             return page;
         }
         page = new int[PAGE_BLOCKS];
+        if (cache.read(key, number, 0, page, 0, PAGE_BLOCKS)) {
+            return page;
+        }
         Outcome sealed = Outcome.CURRENT;
-        ByteBuffer buffer = CopyBuffers.take().limit(PAGE_BLOCKS * Integer.BYTES);
+        ByteBuffer buffer = BufferPool.SHARED.take(PAGE_BLOCKS * Integer.BYTES);
         try {
             if (!file.readNow(position(number * PAGE_BLOCKS), buffer)) {
                 if (!mayBlock) {
@@ -287,7 +300,7 @@ public final class ChecksumFile {
         } catch (BlockException e) {
             losses.lost(number * PAGE_BLOCKS, (number + 1) * PAGE_BLOCKS, e);
         } finally {
-            CopyBuffers.giveBack(buffer);
+            BufferPool.SHARED.release(buffer);
         }
         page = complete(number, page);
         if (sealed == Outcome.OUTDATED && cache.isFull()) {
@@ -351,7 +364,7 @@ public final class ChecksumFile {
         if (page == null) {
             return false;
         }
-        ByteBuffer buffer = CopyBuffers.take().limit(PAGE_BLOCKS * Integer.BYTES);
+        ByteBuffer buffer = BufferPool.SHARED.take(PAGE_BLOCKS * Integer.BYTES);
         try {
             buffer.slice().order(ByteOrder.LITTLE_ENDIAN).asIntBuffer().put(page);
             if (mayBlock) {
@@ -363,7 +376,7 @@ public final class ChecksumFile {
                 return false;
             }
         } finally {
-            CopyBuffers.giveBack(buffer);
+            BufferPool.SHARED.release(buffer);
         }
         needsSync.set(true);
         markClean(number);

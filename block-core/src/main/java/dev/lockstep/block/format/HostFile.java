@@ -40,7 +40,7 @@ public final class HostFile {
     private static final int TABLE_STEP_ENTRIES = 32 << 10;
 
     /// Only a direct buffer is filled from the page cache without a thread switch.
-    private static final BufferPool TABLE_BUFFERS = new BufferPool();
+    private static final BufferPool TABLE_BUFFERS = BufferPool.SHARED;
 
     private final Gate file;
 

@@ -23,12 +23,8 @@ import org.jspecify.annotations.Nullable;
 /// The present version of a page is that of any copy that is not stale there, with `writing` and then `pending`
 /// applied. A cached page is always the present version.
 final class ChecksumPages {
-    /// The most pages that are written before a flush.
+    /// About this many pages are written before a flush.
     private static final int BATCH_PAGES = 256;
-
-    /// Of the pages that the kernel has cached, only one in this many enters our cache. Scattered reads would otherwise
-    /// replace a page each, and the garbage collector would copy them all.
-    private static final int QUICK_LOADS_PER_CACHED_PAGE = 16;
 
     private static final int[] ZERO_PAGE = new int[PAGE_BLOCKS];
 
@@ -40,16 +36,13 @@ final class ChecksumPages {
     private final ChecksumCache cache = ChecksumCache.SHARED;
     private final long cacheKey = cache.newFile();
 
-    /// Guards the fields up to `batches`, and the contents of the cached pages. No I/O is done under it.
+    /// Guards the fields up to `batches`, and changes of the cached pages. No I/O is done under it.
     private final ReentrantLock lock = new ReentrantLock();
 
     private final ChecksumChanges pending = new ChecksumChanges();
 
     /// The changes that are being written. A copy may have any part of them.
     private ChecksumChanges writing = new ChecksumChanges();
-
-    /// Counts the pages that were read without waiting for a drive.
-    private int quickLoads;
 
     /// Counts the times that `writing` was dropped. A page that was read before that may lack those changes.
     private long batches;
@@ -92,19 +85,20 @@ final class ChecksumPages {
         for (int done = 0; done < count; ) {
             long number = (firstBlock + done) / PAGE_BLOCKS;
             int index = (int) ((firstBlock + done) % PAGE_BLOCKS);
-            int[] page = cache.get(cacheKey, number);
-            if (page == null && (page = load(number, mayBlock)) == null) {
-                return null;
-            }
-            // Only a write to these blocks changes their entries, even if the page leaves the cache.
             int length = Math.min(count - done, PAGE_BLOCKS - index);
-            System.arraycopy(page, index, checksums, done, length);
+            if (!cache.read(cacheKey, number, index, checksums, done, length)) {
+                int[] page = load(number, mayBlock);
+                if (page == null) {
+                    return null;
+                }
+                System.arraycopy(page, index, checksums, done, length);
+            }
             done += length;
         }
         return checksums;
     }
 
-    /// Returns the present version of a page, and may cache it.
+    /// Returns the present version of a page, and caches it.
     private int @Nullable [] load(long number, boolean mayBlock) {
         while (true) {
             long before = locked(() -> batches);
@@ -116,9 +110,7 @@ final class ChecksumPages {
             try {
                 if (batches == before) {
                     applyChanges(number, stored);
-                    if (mayBlock || ++quickLoads % QUICK_LOADS_PER_CACHED_PAGE == 0) {
-                        cache.put(cacheKey, number, stored);
-                    }
+                    cache.put(cacheKey, number, stored);
                     return stored;
                 }
             } finally {
@@ -177,10 +169,7 @@ final class ChecksumPages {
                 int index = (int) ((firstBlock + done) % PAGE_BLOCKS);
                 int length = Math.min(checksums.length - done, PAGE_BLOCKS - index);
                 pending.put(number, index, checksums, done, length);
-                int[] cached = cache.get(cacheKey, number);
-                if (cached != null) {
-                    System.arraycopy(checksums, done, cached, index, length);
-                }
+                cache.update(cacheKey, number, index, checksums, done, length);
                 done += length;
             }
         });
@@ -232,7 +221,7 @@ final class ChecksumPages {
                 return false;
             }
             Map<Long, int[]> pages = new TreeMap<>();
-            for (long number : batch.pages().keySet()) {
+            for (long number : batch.pages()) {
                 pages.put(number, pageToWrite(number));
                 cursor = number + 1;
             }
@@ -249,9 +238,9 @@ final class ChecksumPages {
 
     /// Returns a copy of the present version of a page. If no copy has the page, only its changes are known.
     private int[] pageToWrite(long number) {
-        int[] cached = cache.get(cacheKey, number);
-        if (cached != null) {
-            return locked(cached::clone);
+        int[] cached = new int[PAGE_BLOCKS];
+        if (cache.read(cacheKey, number, 0, cached, 0, PAGE_BLOCKS)) {
+            return cached;
         }
         // Loading it would displace a page that reads need.
         int[] stored = locked(() -> isZeroed(number)) ? new int[PAGE_BLOCKS] : readAnyCopy(number, true);

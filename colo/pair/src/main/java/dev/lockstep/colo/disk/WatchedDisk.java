@@ -38,7 +38,7 @@ public final class WatchedDisk {
     private static final int TEST_BYTES = 64 << 10;
 
     /// The buffers of requests that may be abandoned. All volumes share its limit.
-    private static final BufferPool BUFFERS = new BufferPool();
+    private static final BufferPool BUFFERS = BufferPool.SHARED;
 
     /// A request that failed. A flush, and I/O to another file, have no range.
     public record Failure(long offset, long length, boolean write) {
