@@ -20,17 +20,24 @@ public final class Budgets {
     /// The limit from which no budget is reduced: that of a host with 4 GiB, of which the kernel keeps a part.
     private static final long LARGE = 896 * MIB;
 
-    /// The requests in flight on one NBD server. A quorum of three needs as much again for each child.
-    public static final long SERVER_REQUESTS = ofDirect(256 * MIB, 8);
+    /// The requests in flight on one NBD server. The launcher's profiles of a pair and of a cluster's host change it.
+    public static final long SERVER_REQUESTS = ofDirect(Long.getLong("lockstep.requestMiB", 48) * MIB, 8);
+
+    /// The requests in flight on one NBD connection.
+    public static final long CONNECTION_REQUESTS = ofDirect(Math.min(64 * MIB, SERVER_REQUESTS / 2), 32);
+
+    /// The copies that one quorum makes of writes, and as much again for what it reads from its children.
+    public static final int QUORUM_COPIES = (int) ofDirect(16 * MIB, 16);
 
     /// What each NBD connection may hold when [#SERVER_REQUESTS] is used up.
     public static final int CONNECTION_RESERVE = (int) powerOfTwo(ofDirect(MIB, 1024), 128 * KIB);
 
     /// The NBD requests of the process that fit into neither of those budgets and cannot be executed in pieces.
-    public static final long OVERSIZED_REQUESTS = DIRECT / 4;
+    /// Two of the longest fit.
+    public static final long OVERSIZED_REQUESTS = ofDirect(Math.max(65 * MIB, SERVER_REQUESTS), 4);
 
     /// The longest read or write that the NBD server passes to a disk. Quorums, pairs and agents copy what they get.
-    public static final int REQUEST_PIECE = (int) powerOfTwo(ofDirect(32 * MIB, 64), MIB);
+    public static final int REQUEST_PIECE = (int) powerOfTwo(Math.min(32 * MIB, SERVER_REQUESTS / 8), MIB);
 
     /// What an NBD request costs besides its buffer. On a small host that includes the scratch buffer of a format.
     public static final int REQUEST_OVERHEAD = DIRECT >= LARGE ? (int) KIB : CopyBuffers.BYTES;
@@ -38,11 +45,11 @@ public final class Budgets {
     /// The step in which the NBD server's buffer arenas grow; a power of two.
     public static final int ARENA_CHUNK = (int) Math.min(16 * MIB, 4L * REQUEST_PIECE);
 
-    /// The largest buffer of which an event loop keeps several for reuse.
-    public static final int CACHED_BUFFER = (int) (DIRECT >= LARGE ? 4 * MIB : CONNECTION_RESERVE / 2);
+    /// The largest buffer of which an event loop keeps several for reuse: the reply to a read of 1 MiB.
+    public static final int CACHED_BUFFER = (int) (DIRECT >= LARGE ? 1280 * KIB : CONNECTION_RESERVE / 2);
 
-    /// The idle buffers of one pool.
-    public static final long IDLE_BUFFERS = ofDirect(64 * MIB, 16);
+    /// The idle buffers of the [BufferPool].
+    public static final long IDLE_BUFFERS = ofDirect(Math.max(32 * MIB, SERVER_REQUESTS / 2), 16);
 
     /// The buffers of one copy or comparison.
     public static final long COPY_BUFFERS = ofDirect(DIRECT / 2, 8);

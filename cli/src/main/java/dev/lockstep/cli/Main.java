@@ -1,6 +1,7 @@
 package dev.lockstep.cli;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.GarbageLimit;
 import dev.lockstep.block.QemuLink;
 import dev.lockstep.block.format.MappingLog;
 import dev.lockstep.block.open.NamePolicy;
@@ -119,6 +120,7 @@ public final class Main implements Callable<Integer> {
     /// Runs one command and exits with its status.
     public static void main(String[] typed) {
         StandardStreams.occupy();
+        GarbageLimit.startIfEnabled();
         String[] arguments =
                 VmCommand.withDefaultCommand(CalledAs.PROCESS.commandLine(ProcessArguments.protect(typed)));
         CalledAs.PROCESS.installTranslation();

@@ -4,6 +4,8 @@ import static dev.lockstep.block.quorum.vote.Comparison.PAGE_BYTES;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.Budgets;
+import dev.lockstep.block.ByteBudget;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.RangeLock;
@@ -41,6 +43,9 @@ final class QuorumReader {
     private interface BlockRead {
         boolean run(long offset, ByteBuffer target) throws BlockException;
     }
+
+    /// Limits the children's data. A read reserves after its range lock, so one that waits for a write delays no other.
+    private final ByteBudget buffers = new ByteBudget(Budgets.QUORUM_COPIES);
 
     private final ChildIo io;
     private final Membership membership;
@@ -186,12 +191,14 @@ final class QuorumReader {
     }
 
     private boolean readBlocks(long offset, ByteBuffer target) throws BlockException {
-        try (var _ = io.locks.shared(offset, target.limit())) {
+        try (var _ = io.locks.shared(offset, target.limit());
+                var _ = buffers.reserve(io.isRedundant() ? target.limit() : 0)) {
             if (readOne(offset, target)) {
                 return true;
             }
         }
-        try (var _ = io.lockBlocks(offset, target.limit())) {
+        try (var _ = io.lockBlocks(offset, target.limit());
+                var _ = buffers.reserve((long) target.limit() * ledger.voters().size())) {
             readByVote(offset, target, electorate(ledger.plainVoters(offset, offset + target.limit())));
         }
         return true;

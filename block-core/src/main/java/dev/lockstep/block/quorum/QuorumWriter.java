@@ -20,10 +20,12 @@ record QuorumWriter(ChildIo io, Membership membership, QuorumReader reader, Cons
         int length = source.remaining();
         // A child's call may outlive this one, and a guest may change its buffer between two children.
         boolean copies = io.isRedundant();
-        ByteBuffer data = copies ? ChildIo.BUFFERS.take(length).put(source).flip() : source;
-        Ballot.Call<Voter> write = (_, child) -> child.gate().write(offset, data.duplicate(), flags);
-        if (change(offset, length, data.slice(), flags, write) && copies) {
-            ChildIo.BUFFERS.release(data);
+        try (var _ = io.writeBuffers.reserve(copies ? length : 0)) {
+            ByteBuffer data = copies ? ChildIo.BUFFERS.take(length).put(source).flip() : source;
+            Ballot.Call<Voter> write = (_, child) -> child.gate().write(offset, data.duplicate(), flags);
+            if (change(offset, length, data.slice(), flags, write) && copies) {
+                ChildIo.BUFFERS.release(data);
+            }
         }
         source.position(source.limit());
     }

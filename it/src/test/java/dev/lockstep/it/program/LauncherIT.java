@@ -186,8 +186,10 @@ class LauncherIT {
         "copy nbd://a b, '', tool",
         "copy nbds://a b, '', default",
         "img create -o key-secret=s a, '', default",
-        "daemon --object tls-creds-psk, '', daemon",
-        "colo node, '', pair",
+        "daemon --object tls-creds-psk, '', server-heap daemon",
+        "colo node, '', server-heap pair",
+        "colo node, -Xmx8g, server-heap pair",
+        "colo node, -Xmx64m, pair",
         "cluster serve, '', host host-g1",
         "cluster serve, -XX:+UseSerialGC, host host-other-gc"
     })

@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.Budgets;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.MemoryDevice;
@@ -20,7 +21,6 @@ import dev.lockstep.nbd.OptionCodec;
 import dev.lockstep.nbd.OptionReply;
 import dev.lockstep.nbd.client.RemoteOptions;
 import dev.lockstep.nbd.client.RemoteServer;
-import dev.lockstep.nbd.server.transmission.Allowance;
 import dev.lockstep.nbd.server.transmission.LoopBuffers;
 import java.io.IOException;
 import java.nio.ByteBuffer;
@@ -219,7 +219,7 @@ class FloodTest {
                     .during(Duration.ofMillis(300))
                     .atMost(Duration.ofSeconds(60))
                     .until(() -> flood.socket.write(requests.rewind()) == 0);
-            long bound = Allowance.CONNECTION_BYTES_MAX + LoopBuffers.REPLY_BYTES;
+            long bound = Budgets.CONNECTION_REQUESTS + LoopBuffers.REPLY_BYTES;
             assertTrue(server.heldBytes().get() <= bound, "held " + server.heldBytes());
             for (int i = 0; i < 100; i++) {
                 assertWorks(other);

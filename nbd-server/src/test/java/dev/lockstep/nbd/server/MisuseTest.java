@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.Budgets;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.graph.Gate;
@@ -17,7 +18,6 @@ import dev.lockstep.nbd.NbdProtocol;
 import dev.lockstep.nbd.Option;
 import dev.lockstep.nbd.OptionReply;
 import dev.lockstep.nbd.conformance.Covers;
-import dev.lockstep.nbd.server.transmission.Allowance;
 import dev.lockstep.nbd.server.transmission.LoopBuffers;
 import java.io.EOFException;
 import java.io.IOException;
@@ -244,7 +244,7 @@ class MisuseTest {
                     .during(Duration.ofMillis(300))
                     .atMost(Duration.ofSeconds(60))
                     .until(() -> flood.socket.write(requests.rewind()) == 0);
-            long bound = Allowance.CONNECTION_BYTES_MAX + LoopBuffers.REPLY_BYTES;
+            long bound = Budgets.CONNECTION_REQUESTS + LoopBuffers.REPLY_BYTES;
             assertTrue(server.heldBytes().get() <= bound, "held " + server.heldBytes());
             assertWorks(other);
         }
@@ -263,7 +263,7 @@ class MisuseTest {
                     .during(Duration.ofMillis(300))
                     .atMost(Duration.ofSeconds(60))
                     .until(() -> flood.socket.write(requests.rewind()) == 0);
-            long bound = Allowance.CONNECTION_BYTES_MAX + LoopBuffers.REPLY_BYTES;
+            long bound = Budgets.CONNECTION_REQUESTS + LoopBuffers.REPLY_BYTES;
             assertTrue(server.heldBytes().get() <= bound, "held " + server.heldBytes());
         }
     }

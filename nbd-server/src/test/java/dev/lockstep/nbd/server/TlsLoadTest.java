@@ -5,11 +5,11 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.Budgets;
 import dev.lockstep.block.SoakSource;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdProtocol;
 import dev.lockstep.nbd.Option;
-import dev.lockstep.nbd.server.transmission.Allowance;
 import dev.lockstep.nbd.server.transmission.LoopBuffers;
 import dev.lockstep.nbd.tls.TlsChannel;
 import dev.lockstep.nbd.tls.TlsCredentials.Endpoint;
@@ -69,7 +69,7 @@ class TlsLoadTest extends TlsServing {
                         .during(Duration.ofMillis(500))
                         .atMost(Duration.ofSeconds(60))
                         .until(() -> seen[0] == (seen[0] = server.heldBytes().get()) && seen[0] > 0);
-                long bound = Allowance.CONNECTION_BYTES_MAX + 2L * LoopBuffers.REPLY_BYTES;
+                long bound = Budgets.CONNECTION_REQUESTS + 2L * LoopBuffers.REPLY_BYTES;
                 assertTrue(seen[0] <= bound, () -> "held " + seen[0]);
                 assertEquals(Future.State.RUNNING, sending.state(), "the client is held back");
                 assertWorks(other);

@@ -2,7 +2,9 @@ package dev.lockstep.block.quorum.vote;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.Budgets;
 import dev.lockstep.block.BufferPool;
+import dev.lockstep.block.ByteBudget;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.RangeLock;
@@ -36,7 +38,7 @@ public final class ChildIo {
     public static final Logger LOG = LoggerFactory.getLogger("dev.lockstep.block.quorum.QuorumDevice");
 
     /// The buffers of calls that may outlive their requests.
-    public static final BufferPool BUFFERS = new BufferPool();
+    public static final BufferPool BUFFERS = BufferPool.SHARED;
 
     private static final long HOLE_BYTES_MAX = 1L << 30;
 
@@ -48,6 +50,9 @@ public final class ChildIo {
 
     /// Orders overlapping requests. A change of the children locks everything.
     public final RangeLock locks = new RangeLock();
+
+    /// Limits the copies of the clients' writes.
+    public final ByteBudget writeBuffers = new ByteBudget(Budgets.QUORUM_COPIES);
 
     private final AtomicBoolean isProbing = new AtomicBoolean();
 

@@ -6,15 +6,8 @@ import java.util.concurrent.atomic.AtomicLong;
 /// The memory quota of one connection. A request counts from its admission until the kernel has accepted its reply.
 /// Confined to the connection's event loop, except for the server's total.
 public final class Allowance {
-    /// Two requests of the largest size, so that one is read while the other is written. A small host has a lower
-    /// limit.
-    public static final long CONNECTION_BYTES_MAX = 64L << 20;
-
     /// The maximum number of requests in flight, each on a virtual thread. No known client uses more than 128.
     public static final int CONNECTION_REQUESTS_MAX = 1024;
-
-    /// The limit of one connection on this host.
-    private static final long BYTES_MAX = Math.min(CONNECTION_BYTES_MAX, Budgets.SERVER_REQUESTS / 4);
 
     private final AtomicLong serverBytes;
     private long bytes;
@@ -31,7 +24,7 @@ public final class Allowance {
     /// Reserves `cost` bytes for one more request if they fit.
     boolean admit(long cost) {
         boolean fits = requests < CONNECTION_REQUESTS_MAX
-                && bytes + cost <= BYTES_MAX
+                && bytes + cost <= Budgets.CONNECTION_REQUESTS
                 && (bytes + cost <= Budgets.CONNECTION_RESERVE || serverBytes.get() + cost <= Budgets.SERVER_REQUESTS);
         if (fits) {
             hold(cost);
