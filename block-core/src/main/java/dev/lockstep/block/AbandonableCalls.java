@@ -21,7 +21,8 @@ public final class AbandonableCalls {
     /// How often a call's progress is checked within its time-out.
     private static final int CHECKS = 10;
 
-    private final Set<Running> running = ConcurrentHashMap.newKeySet();
+    /// The calls that are running for [#run], and those in [#join].
+    private final Set<BackgroundCall> running = ConcurrentHashMap.newKeySet();
     private final AtomicReference<@Nullable BlockException> abandoned = new AtomicReference<>();
 
     /// A call to storage.
@@ -40,13 +41,18 @@ public final class AbandonableCalls {
 
     /// Runs a call and waits for it. The time-out begins again whenever `progress` is seen to have changed.
     public void run(Duration timeout, LongSupplier progress, Call call) throws BlockException {
+        throwIfAbandoned();
+        start(timeout, progress, call);
+    }
+
+    /// Awaits a request as [#run] awaits a call. If the calls are abandoned, it is awaited in the background.
+    public void await(Duration timeout, Pending request) throws BlockException {
+        start(timeout, () -> 0, request::await);
+    }
+
+    private void start(Duration timeout, LongSupplier progress, Call call) throws BlockException {
         Running started = new Running(call);
         running.add(started);
-        BlockException cause = abandoned.get();
-        if (cause != null) {
-            running.remove(started);
-            throw cause.again();
-        }
         Thread.startVirtualThread(started);
         long seen = progress.getAsLong();
         for (int idle = 0; !started.await(timeout.toNanos() / CHECKS); ) {
@@ -58,7 +64,30 @@ public final class AbandonableCalls {
                         Kind.TIMEOUT, "no response within %d s".formatted(Math.ceilDiv(timeout.toMillis(), 1000)));
             }
         }
-        cause = started.isDone ? started.failure : abandoned.get();
+        if (!started.isDone()) {
+            throwIfAbandoned();
+        }
+        started.throwFailure();
+    }
+
+    /// Waits without a time-out for a call that the caller has started, and returns false if it is abandoned first.
+    public boolean join(BackgroundCall call) {
+        if (!call.isDone()) {
+            running.add(call);
+            boolean _ = call.await(Waiter.UNLIMITED, this::isAbandoned);
+            running.remove(call);
+        }
+        return call.isDone();
+    }
+
+    /// Whether [#abandon] has been called.
+    public boolean isAbandoned() {
+        return abandoned.get() != null;
+    }
+
+    /// Throws the cause of [#abandon], if that has been called.
+    public void throwIfAbandoned() throws BlockException {
+        BlockException cause = abandoned.get();
         if (cause != null) {
             throw cause.again();
         }
@@ -82,59 +111,51 @@ public final class AbandonableCalls {
             calls.running.add(each);
             Thread.startVirtualThread(each);
             isSlow = isSlow || !each.await(timeout.dividedBy(10).toNanos());
-            if (each.failure != null) {
+            if (each.failure() != null) {
                 break;
             }
         }
         calls.awaitLate();
         for (Running each : all) {
-            if (each.failure != null) {
-                throw each.failure.again();
-            }
+            each.throwFailure();
         }
     }
 
     /// Makes all current and future calls fail for their callers, without blocking. The first cause is kept.
     public void abandon(BlockException cause) {
         abandoned.compareAndSet(null, cause);
-        running.forEach(each -> each.waiter.wake());
+        running.forEach(BackgroundCall::wake);
     }
 
     /// Waits for the calls that timed out, unless they are abandoned. No call may start meanwhile.
     public void awaitLate() {
-        for (Running each : running) {
-            boolean _ = each.await(Waiter.UNLIMITED);
+        for (BackgroundCall each : running) {
+            boolean _ = each.await(Waiter.UNLIMITED, this::isAbandoned);
         }
     }
 
-    private final class Running implements Runnable {
-        private final Call call;
-        private final Waiter waiter = new Waiter();
-
-        private volatile @Nullable BlockException failure;
-        private volatile boolean isDone;
-
+    private final class Running extends BackgroundCall {
         Running(Call call) {
-            this.call = call;
+            super(call::run);
+        }
+
+        @Override
+        protected void complete(@Nullable Throwable outcome) {
+            super.complete(outcome);
+            running.remove(this);
         }
 
         /// Returns whether the call ends or is abandoned within a time.
         boolean await(long nanos) {
-            return waiter.await(() -> isDone || abandoned.get() != null, nanos);
+            return await(nanos, AbandonableCalls.this::isAbandoned);
         }
 
-        @Override
-        public void run() {
-            try {
-                call.run();
-            } catch (BlockException e) {
-                failure = e;
-            } catch (RuntimeException | Error e) {
-                failure = new BlockException(Kind.IO, "internal error: " + e, e);
+        void throwFailure() throws BlockException {
+            switch (failure()) {
+                case null -> {}
+                case BlockException e -> throw e.again();
+                case Throwable e -> throw new BlockException(Kind.IO, "internal error: " + e, e);
             }
-            isDone = true;
-            running.remove(this);
-            waiter.wake();
         }
     }
 }

@@ -5,6 +5,7 @@ import java.io.Closeable;
 import java.nio.ByteBuffer;
 import java.util.List;
 import java.util.Set;
+import org.jspecify.annotations.Nullable;
 
 /// A random-access array of bytes. An implementation needs only [#size], [#read] and [#write], and
 /// [#flush] unless its writes are durable when they return.
@@ -29,12 +30,10 @@ import java.util.Set;
 /// loop tries them first, and repeats a declined request with the blocking method. A declined write may have changed
 /// any part of its range.
 ///
-/// **Calling contexts.** Lockstep's own callers relax these rules for one thread in three ways. A device that ignores
-/// the first two is still correct.
+/// **Calling contexts.** Lockstep's own callers relax these rules for one thread in two ways. A device that ignores the
+/// first is still correct.
 ///
-/// - On a `DedicatedThread`, [#writeNow] may wait for the page cache, but not for a read or a sync.
-/// - In a `WriteBatch`, one device may decline writes and have [#writeNow] called again. The first repetition may
-///   wait for one sync on behalf of all.
+/// - In a `WriteBatch`, [#writeNow] may wait for the page cache, and for one sync on behalf of the whole batch.
 /// - In a `DurableWrite`, a write and a [#flush] stand for one write with [WriteFlag#FUA]. That flush need not make
 ///   other writes durable, so a device above a snapshot filter must not let another request share it.
 public interface BlockDevice extends Closeable {
@@ -129,6 +128,15 @@ public interface BlockDevice extends Closeable {
     /// @throws BlockException as [#write] does; returning false instead is always allowed
     default boolean writeNow(long offset, ByteBuffer source) throws BlockException {
         return false;
+    }
+
+    /// Starts a [#write] without flags, and without blocking, on a device that has several copies or a remote one. It
+    /// takes its locks, and adds the work that remains to a record. The buffer's position does not move.
+    ///
+    /// @return the write, which the caller awaits as [WriteRecord] describes; null if nothing has been started,
+    ///     and the caller must use [#write]
+    default @Nullable Pending startWriteNow(WriteRecord record, long offset, ByteBuffer source) {
+        return null;
     }
 
     /// Completes a [#flush] that has nothing to make durable, without blocking. Filters do not pass it on.

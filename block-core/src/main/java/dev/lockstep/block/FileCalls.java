@@ -1,7 +1,8 @@
 package dev.lockstep.block;
 
+import java.util.ArrayList;
+import java.util.List;
 import java.util.concurrent.Executor;
-import java.util.concurrent.Semaphore;
 import org.jspecify.annotations.Nullable;
 
 /// Runs infrequent calls to a file system, such as the creation of a file, without pinning a carrier thread. A hung
@@ -44,9 +45,11 @@ public final class FileCalls {
     /// Runs a call on an executor, and waits for its result, despite interrupts.
     public static <T extends @Nullable Object, X extends Exception> T callOn(Executor threads, Call<T, X> call)
             throws X {
-        Task<T, X> task = new Task<>(call);
+        List<T> result = new ArrayList<>(1);
+        BackgroundCall task = new BackgroundCall(() -> result.add(call.run()));
         threads.execute(task);
-        return task.await();
+        task.<X>join();
+        return result.getFirst();
     }
 
     private static void startThread(Runnable task) {
@@ -55,38 +58,6 @@ public final class FileCalls {
         } catch (OutOfMemoryError _) {
             // The process is at its limit of threads, and must still be able to close its files.
             task.run();
-        }
-    }
-
-    /// A submitted call. `done` publishes its result.
-    private static final class Task<T extends @Nullable Object, X extends Exception> implements Runnable {
-        private final Call<T, X> call;
-        private final Semaphore done = new Semaphore(0);
-        private @Nullable T result;
-        private @Nullable Throwable failure;
-
-        Task(Call<T, X> call) {
-            this.call = call;
-        }
-
-        @Override
-        public void run() {
-            try {
-                result = call.run();
-            } catch (Throwable e) {
-                failure = e;
-            }
-            done.release();
-        }
-
-        @SuppressWarnings({"NullAway", "unchecked"}) // the call returns a T, or throws an X or an unchecked exception
-        T await() throws X {
-            done.acquireUninterruptibly();
-            return switch (failure) {
-                case null -> result;
-                case Error e -> throw e;
-                default -> throw (X) failure;
-            };
         }
     }
 }

@@ -12,4 +12,15 @@ public interface Pending {
     ///
     /// @throws BlockException if it failed
     void await() throws BlockException;
+
+    /// Returns this request with an action that runs after it has been awaited, whatever its outcome.
+    default Pending andFinally(Runnable action) {
+        return () -> {
+            try {
+                await();
+            } finally {
+                action.run();
+            }
+        };
+    }
 }

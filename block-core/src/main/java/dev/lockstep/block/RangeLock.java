@@ -3,6 +3,7 @@ package dev.lockstep.block;
 import java.time.Duration;
 import java.util.concurrent.locks.LockSupport;
 import java.util.concurrent.locks.ReentrantLock;
+import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
 /// Shared and exclusive locks on byte ranges.
@@ -16,8 +17,8 @@ import org.jspecify.annotations.Nullable;
 /// same order.
 ///
 /// **Cost.** Holders and waiters share one list, whose length is the number of requests in flight; the servers
-/// bound that number. Locking and releasing each scan the list once. An uncontended lock and release allocate one
-/// object and take one short mutex twice.
+/// bound that number. Locking scans the list once, and so does releasing if there are waiters. An uncontended lock and
+/// release allocate one object and take one short mutex twice.
 public final class RangeLock {
     /// Guards the list from `oldest` to `newest`, and the links and counters of its holds.
     private final ReentrantLock mutex = new ReentrantLock();
@@ -25,6 +26,9 @@ public final class RangeLock {
     private final long roundMask;
     private @Nullable Hold oldest;
     private @Nullable Hold newest;
+
+    /// The holds in the list that have not been granted.
+    private int waiters;
 
     /// Creates a lock with byte granularity.
     public RangeLock() {
@@ -103,6 +107,7 @@ public final class RangeLock {
                 return hold;
             }
             hold.waiter = Thread.currentThread();
+            waiters++;
         } finally {
             mutex.unlock();
         }
@@ -152,8 +157,10 @@ public final class RangeLock {
                 return;
             }
             hold.released = true;
-            for (Hold later = hold.newer; later != null; later = later.newer) {
+            waiters -= hold.blockers > 0 ? 1 : 0;
+            for (Hold later = hold.newer; later != null && waiters > 0; later = later.newer) {
                 if (hold.conflictsWith(later) && --later.blockers == 0) {
+                    waiters--;
                     later.grant();
                 }
             }
@@ -218,6 +225,21 @@ public final class RangeLock {
             }
             if (interrupted) {
                 Thread.currentThread().interrupt();
+            }
+        }
+
+        /// Starts a request, and keeps the range until that has been awaited or declined.
+        ///
+        /// @param start returns null to decline
+        public @Nullable Pending keepFor(Supplier<@Nullable Pending> start) {
+            Pending started = null;
+            try {
+                started = start.get();
+                return started == null ? null : started.andFinally(this::close);
+            } finally {
+                if (started == null) {
+                    close();
+                }
             }
         }
 

@@ -17,8 +17,6 @@ import org.jspecify.annotations.Nullable;
 /// *follower* wakes only if the loop has an event meanwhile. A job therefore costs no thread switch, and one that hangs
 /// delays nothing else. Each turn happens before the next, so the loop's state needs no lock.
 ///
-/// A client's request runs on a [JobCarrier], so it can also end while its thread hangs.
-///
 /// A *call* that is expected to return at once keeps the lead ([#beginCall]). If it hangs, the [Watchdog] replaces the
 /// leader.
 ///
@@ -64,7 +62,7 @@ public final class LoopThreads {
         }
     }
 
-    private record Job(Runnable work, Runnable then, boolean isCarried) {}
+    private record Job(Runnable work, Runnable then) {}
 
     private final Loop loop;
     private final int source;
@@ -156,22 +154,11 @@ public final class LoopThreads {
     /// @param then runs in a later turn, unless the loop has ended
     /// @return false if the process has too many jobs, or the loop has [#NO_SOURCE]
     public boolean offer(Runnable work, Runnable then) {
-        return offer(new Job(work, then, false));
-    }
-
-    /// Runs a client's request as [#offer] does, but as a virtual thread on a [JobCarrier].
-    ///
-    /// @return false also if the JVM has no such carriers
-    public boolean offerRequest(Runnable work, Runnable then) {
-        return JobCarrier.isAvailable() && offer(new Job(work, then, true));
-    }
-
-    private boolean offer(Job job) {
         if (source == NO_SOURCE || !JOBS.tryAcquire()) {
             return false;
         }
         jobs++;
-        queued.add(job);
+        queued.add(new Job(work, then));
         return true;
     }
 
@@ -232,11 +219,7 @@ public final class LoopThreads {
         while (!ended) {
             Job job = lead();
             if (job != null) {
-                if (job.isCarried) {
-                    carry(job);
-                } else {
-                    run(job);
-                }
+                run(job);
                 available.incrementAndGet();
             } else if (!follow()) {
                 return;
@@ -318,21 +301,6 @@ public final class LoopThreads {
         }
         JOBS.release();
         finished.add(job);
-    }
-
-    /// The request may end before its thread is free, or afterwards.
-    private void carry(Job job) {
-        try {
-            JobCarrier.carry(job.work, isCarried -> {
-                finished.add(job);
-                if (!isCarried) {
-                    wake();
-                }
-            });
-            JOBS.release();
-        } catch (OutOfMemoryError _) {
-            run(job);
-        }
     }
 
     private void runElsewhere(Job job) {

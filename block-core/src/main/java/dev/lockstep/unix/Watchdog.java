@@ -1,12 +1,14 @@
 package dev.lockstep.unix;
 
 import java.time.Duration;
+import java.util.Queue;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.locks.LockSupport;
 
-/// Replaces the shared threads that hang in a system call: the leaders of [LoopThreads], each [JobCarrier], and
+/// Replaces the shared threads that hang in a system call: the leaders of [LoopThreads], and
 /// the JDK's [Carriers]. No call to a file is certain to return, and none can be cancelled. Thread-safe.
 ///
 /// It samples the threads, so a call needs neither a timer nor the clock. Replacing a thread that was merely slow is
@@ -17,6 +19,7 @@ public final class Watchdog {
 
     private static final Set<LoopThreads> LOOPS = ConcurrentHashMap.newKeySet();
     private static final Set<Thread> PARKED = ConcurrentHashMap.newKeySet();
+    private static final Queue<Runnable> DUE = new ConcurrentLinkedQueue<>();
     private static final AtomicBoolean IS_STARTED = new AtomicBoolean();
 
     /// A thread counts as hung when this many further samples have found it in the same step.
@@ -67,6 +70,12 @@ public final class Watchdog {
         return true;
     }
 
+    /// Runs a task at the next sample, which costs less than a timer. The task must not block.
+    public static void runAtNextSample(Runnable task) {
+        DUE.add(task);
+        start();
+    }
+
     static void add(LoopThreads loop) {
         LOOPS.add(loop);
         start();
@@ -86,7 +95,10 @@ public final class Watchdog {
             LockSupport.parkNanos((isBusy ? BUSY_INTERVAL : IDLE_INTERVAL).toNanos());
             try {
                 PARKED.forEach(LockSupport::unpark);
-                isBusy = JobCarrier.closeBlocked();
+                isBusy = !DUE.isEmpty();
+                for (int count = DUE.size(); count > 0; count--) {
+                    DUE.remove().run();
+                }
                 for (LoopThreads loop : LOOPS) {
                     isBusy |= loop.replaceBlockedLeader();
                 }

@@ -1,7 +1,7 @@
 /// File descriptors, and Unix sockets that pass them, which the JDK's sockets cannot; threads that wait for them.
 ///
-/// [LoopThreads] run event loops and their blocking jobs, a [JobCarrier] runs a request on the thread that has received
-/// it, and the [Watchdog] gives the work of a thread that hangs to another.
+/// [LoopThreads] run event loops and their blocking jobs, and the [Watchdog] gives the work of a thread that hangs to
+/// another.
 @NullMarked
 package dev.lockstep.unix;
 

@@ -343,7 +343,7 @@ public abstract class BlockDeviceContract {
                             gate.write(at, ByteBuffer.wrap(bytes), WriteFlag.NONE);
                         }
                     }
-                    default -> gate.write(at, ByteBuffer.wrap(bytes), WriteFlag.NONE);
+                    default -> Records.write(gate, at, ByteBuffer.wrap(bytes), WriteFlag.NONE, at);
                 }
                 System.arraycopy(bytes, 0, expected, at, bytes.length);
                 assertArrayEquals(bytes, DiskModel.read(gate, at, bytes.length));

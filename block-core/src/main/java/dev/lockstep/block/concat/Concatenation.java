@@ -7,13 +7,16 @@ import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.Located;
 import dev.lockstep.block.PagePipe;
+import dev.lockstep.block.Pending;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.WriteRecord;
 import dev.lockstep.block.graph.Gate;
 import java.nio.ByteBuffer;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.TreeMap;
+import org.jspecify.annotations.Nullable;
 
 /// A device that concatenates several devices.
 public final class Concatenation implements BlockDevice, Located {
@@ -105,6 +108,14 @@ public final class Concatenation implements BlockDevice, Located {
     @Override
     public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
         return now(offset, source.remaining(), false, (part, from) -> part.writeNow(from, source));
+    }
+
+    @Override
+    public @Nullable Pending startWriteNow(WriteRecord record, long offset, ByteBuffer source) {
+        Map.Entry<Long, Gate> part = parts.floorEntry(offset);
+        long from = offset - part.getKey();
+        boolean isWithinPart = from + source.remaining() <= part.getValue().size();
+        return isWithinPart ? part.getValue().startWriteNow(record, from, source) : null;
     }
 
     @Override

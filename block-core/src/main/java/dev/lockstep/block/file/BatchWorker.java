@@ -1,6 +1,6 @@
 package dev.lockstep.block.file;
 
-import dev.lockstep.block.DedicatedThread;
+import dev.lockstep.block.WriteBatch;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Queue;
@@ -9,7 +9,7 @@ import java.util.concurrent.Semaphore;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Consumer;
 
-/// Passes queued items in batches to a handler on a [DedicatedThread]. A batch holds the items that arrived during
+/// Passes queued items in batches to a handler in a [WriteBatch]. A batch holds the items that arrived during
 /// the previous one, so a burst costs one wake-up. An idle worker has no thread. Thread-safe.
 public final class BatchWorker<T> {
     /// Limits the platform threads of all workers. Further workers use virtual threads, so hung ones delay no other.
@@ -38,7 +38,7 @@ public final class BatchWorker<T> {
         if (Thread.currentThread().isVirtual()) {
             drain();
         } else {
-            DedicatedThread.run(this::drain);
+            WriteBatch.run(this::drain);
         }
     }
 

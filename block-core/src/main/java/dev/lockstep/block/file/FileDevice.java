@@ -9,9 +9,11 @@ import dev.lockstep.block.Extent;
 import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.PagePipe;
+import dev.lockstep.block.Pending;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.Simulation;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.WriteRecord;
 import dev.lockstep.block.file.FileOptions.Aio;
 import dev.lockstep.block.file.FileOptions.Discard;
 import dev.lockstep.block.file.Iocb.Operation;
@@ -23,6 +25,7 @@ import java.nio.ByteBuffer;
 import java.nio.file.Path;
 import java.util.List;
 import java.util.Set;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
@@ -57,6 +60,7 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
     private final IoPool pool = new IoPool();
     private final InlineReads inlineReads = new InlineReads();
     private final InlineWrites inlineWrites = new InlineWrites();
+    private final DirectWrites directWrites = new DirectWrites();
     private final FileSync syncs;
     private final Flusher flusher;
     private final RangeLock blockLock;
@@ -300,6 +304,25 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
         }
         source.position(position);
         return false;
+    }
+
+    /// Starts a direct write within the file. If that fails, the blocking write repeats it and reports the cause.
+    @Override
+    public @Nullable Pending startWriteNow(WriteRecord record, long offset, ByteBuffer source) {
+        long end = offset + source.remaining();
+        boolean isDirect = usesNativeAio && !cache.writeThrough() && source.isDirect() && NativeAio.shared() != null;
+        // Linux makes a write wait for the others if it extends the file, or covers a part of a block.
+        boolean isPrompt = end <= size() && ((offset | end) & PAGE_MASK) == 0 && !inlineWrites.hasSlowRequests();
+        if (!isDirect || !isPrompt || closed.get() || !guard.beginChange(end)) {
+            return null;
+        }
+        CompletableFuture<Boolean> written = directWrites.start(record, file.fd(), offset, source);
+        return () -> {
+            boolean isWritten = written.join();
+            if (!guard.endChange(isWritten ? end : TruncationGuard.UNKNOWN_END) || !isWritten) {
+                write(offset, source.duplicate(), WriteFlag.NONE);
+            }
+        };
     }
 
     /// Whether the page cache can take a write without a read.

@@ -113,7 +113,7 @@ final class InlineReads {
 
         /// Returns the number of bytes read, or a negative value on failure or time-out.
         long read(int fd, long offset, int length) {
-            request.set(Operation.READ, fd, buffer, length, offset);
+            request.set(Operation.READ, fd, buffer, length, offset, /* mayWait= */ false);
             return Posix.ioSubmit(context, 1, request.list()) == 1 && ends(InlineWaits.NANOS)
                     ? fields.getLong(EVENT + Iocb.EVENT_RESULT)
                     : -1;

@@ -1,10 +1,9 @@
 package dev.lockstep.block.file;
 
-import dev.lockstep.block.DedicatedThread;
 import dev.lockstep.block.PagePipe;
-import dev.lockstep.unix.JobCarrier;
+import dev.lockstep.block.WriteBatch;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Semaphore;
-import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.BooleanSupplier;
 import org.jspecify.annotations.Nullable;
@@ -47,9 +46,6 @@ final class InlineWrites {
                     Runtime.getRuntime().availableProcessors())
             - 1);
 
-    /// A file that hangs holds at most one [JobCarrier] here.
-    private final Semaphore jobCarriers = new Semaphore(1);
-
     /// The number of requests in flight that may hold the inode lock while they wait for the disk.
     private final AtomicInteger slowRequests = new AtomicInteger();
 
@@ -62,12 +58,12 @@ final class InlineWrites {
     private volatile long suspectedUntilNanos = pausedUntilNanos;
     private volatile long pauseNanos = PAUSE_MIN_NANOS;
 
-    /// Writes if that is unlikely to block, or if the thread is a [DedicatedThread].
+    /// Writes if that is unlikely to block, or in a [WriteBatch].
     ///
     /// @param pipe holds the data; null if it is at `address`
     /// @return the number of bytes written, or a negative value
     long write(int fd, @Nullable PagePipe pipe, long address, long length, long offset) {
-        if (DedicatedThread.isCurrent()) {
+        if (WriteBatch.isCurrent()) {
             return store(fd, pipe, address, length, offset);
         }
         long begin = System.nanoTime();
@@ -77,14 +73,13 @@ final class InlineWrites {
         if (!Thread.currentThread().isVirtual()) {
             return writeAndLearn(begin, fd, pipe, address, length, offset);
         }
-        Semaphore carriers = JobCarrier.isCurrent() ? jobCarriers : SPARE_CARRIERS;
-        if (!carriers.tryAcquire()) {
+        if (!SPARE_CARRIERS.tryAcquire()) {
             return -1;
         }
         try {
             return writeAndLearn(begin, fd, pipe, address, length, offset);
         } finally {
-            carriers.release();
+            SPARE_CARRIERS.release();
         }
     }
 
@@ -111,20 +106,19 @@ final class InlineWrites {
     /// With a thread for each write of a deep queue, one of them would always be in flight, and inline writes would
     /// never resume.
     boolean runOnWorker(BooleanSupplier write) {
-        Completion completion = new Completion();
-        AtomicBoolean written = new AtomicBoolean();
+        CompletableFuture<Boolean> written = new CompletableFuture<>();
         worker.submit(() -> {
+            boolean isWritten = false;
             slowRequestBegins();
             try {
-                written.set(write.getAsBoolean());
+                isWritten = write.getAsBoolean();
             } catch (RuntimeException | Error _) {
                 // The caller repeats the write, and reports its failure.
             }
             slowRequestEnds();
-            completion.complete();
+            written.complete(isWritten);
         });
-        completion.await();
-        return written.get();
+        return written.join();
     }
 
     boolean hasSlowRequests() {

@@ -3,7 +3,6 @@ package dev.lockstep.block.file;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.Simulation;
-import dev.lockstep.unix.JobCarrier;
 import java.util.concurrent.Executor;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Semaphore;
@@ -51,7 +50,7 @@ public final class IoPool {
         }
         permits.acquireUninterruptibly();
         try {
-            return FileCalls.callOn(task -> JobCarrier.startCall(task, THREADS), call::run);
+            return FileCalls.callOn(THREADS, call::run);
         } finally {
             permits.release();
         }

@@ -46,12 +46,18 @@ final class Iocb {
     Iocb(long tag, MemorySegment memory) {
         address = memory.address();
         fields = memory.asByteBuffer().order(ByteOrder.nativeOrder());
-        fields.putLong(0, tag).putInt(RW_FLAGS, Posix.RWF_NOWAIT).putLong(LIST, address);
+        fields.putLong(0, tag).putLong(LIST, address);
     }
 
-    void set(Operation operation, int fd, long buffer, long length, long offset) {
+    /// @param mayWait whether `io_submit` waits for a lock or the drive's queue, instead of failing the request
+    void set(Operation operation, int fd, long buffer, long length, long offset, boolean mayWait) {
+        fields.putInt(RW_FLAGS, mayWait ? 0 : Posix.RWF_NOWAIT);
         fields.putShort(OPCODE, operation.opcode).putInt(FD, fd);
         fields.putLong(BUFFER, buffer).putLong(LENGTH, length).putLong(OFFSET, offset);
+    }
+
+    long address() {
+        return address;
     }
 
     /// Returns the address of the one-element list for `io_submit`.

@@ -1,17 +1,24 @@
 package dev.lockstep.block.file;
 
+import static java.lang.foreign.ValueLayout.JAVA_LONG;
+
 import dev.lockstep.block.file.Iocb.Operation;
 import java.lang.foreign.Arena;
 import java.lang.foreign.MemorySegment;
 import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Objects;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentLinkedDeque;
+import java.util.function.LongConsumer;
 import org.jspecify.annotations.Nullable;
 
 /// Submits direct reads and writes with Linux native AIO while the calling virtual thread parks.
 /// One reaper thread collects all completions, where [IoPool] needs a thread per request.
 ///
-/// Requests have `RWF_NOWAIT`, because waiting for the inode lock or the drive's queue would pin
+/// Its requests have `RWF_NOWAIT`, because waiting for the inode lock or the drive's queue would pin
 /// the caller's carrier. The kernel rejects a request that would have to wait.
 ///
 /// All devices share one instance. If a hung device takes all [#IN_FLIGHT_MAX] slots, the others
@@ -59,18 +66,44 @@ final class NativeAio {
     /// @return the number of bytes, or a negated error number. After a short or failed transfer the
     ///     caller repeats it with a blocking call, which reports any real error.
     long transfer(Operation operation, int fd, long address, long length, long offset) {
-        Slot slot = idle.poll();
-        if (slot == null) {
-            return -1;
+        CompletableFuture<Long> result = new CompletableFuture<>();
+        submit(List.of(new Transfer(operation, fd, address, length, offset, result::complete)), /* mayWait= */ false);
+        return result.join();
+    }
+
+    /// A read or a write, as [#transfer] describes it.
+    ///
+    /// @param onEnd receives the result on any thread, and must not block
+    record Transfer(Operation operation, int fd, long address, long length, long offset, LongConsumer onEnd) {}
+
+    /// Submits several requests with one system call, which notifies the drive once.
+    ///
+    /// @param mayWait whether to omit `RWF_NOWAIT`
+    void submit(List<Transfer> transfers, boolean mayWait) {
+        List<Slot> taken = new ArrayList<>(transfers.size());
+        try (Arena arena = Arena.ofConfined()) {
+            MemorySegment list = arena.allocate(JAVA_LONG, transfers.size());
+            for (Transfer transfer : transfers) {
+                Slot slot = idle.poll();
+                if (slot == null) {
+                    transfer.onEnd.accept(-1);
+                } else {
+                    slot.prepare(transfer, mayWait);
+                    list.setAtIndex(JAVA_LONG, taken.size(), slot.request.address());
+                    taken.add(slot);
+                }
+            }
+            // The kernel stops at the first request that it rejects.
+            long submitted = taken.isEmpty() ? 0 : Posix.ioSubmit(context, taken.size(), list.address());
+            taken.subList((int) Math.max(0, submitted), taken.size()).forEach(it -> end(it, -1));
         }
-        Completion completion = slot.prepare(operation, fd, address, length, offset);
-        long result = Posix.ioSubmit(context, 1, slot.request.list());
-        if (result == 1) {
-            completion.await();
-            result = slot.result;
-        }
+    }
+
+    private void end(Slot slot, long result) {
+        LongConsumer onEnd = Objects.requireNonNull(slot.onEnd, "an AIO event has no matching request");
+        slot.onEnd = null;
         idle.push(slot);
-        return result;
+        onEnd.accept(result);
     }
 
     /// Collects completions and wakes the callers. Never returns.
@@ -80,36 +113,23 @@ final class NativeAio {
         while (true) {
             int count = Posix.ioGetevents(context, EVENTS_MAX, memory.address(), 0);
             for (int event = 0; event < count * Iocb.EVENT_BYTES; event += Iocb.EVENT_BYTES) {
-                Slot slot = slots[(int) events.getLong(event)];
-                slot.complete(events.getLong(event + Iocb.EVENT_RESULT));
+                end(slots[(int) events.getLong(event)], events.getLong(event + Iocb.EVENT_RESULT));
             }
         }
     }
 
-    /// The control block and result of one request.
+    /// The control block of one request.
     private static final class Slot {
         private final Iocb request;
-        private volatile @Nullable Completion completion;
-        private long result;
+        private volatile @Nullable LongConsumer onEnd;
 
         Slot(int index, MemorySegment memory) {
             request = new Iocb(index, memory);
         }
 
-        Completion prepare(Operation operation, int fd, long buffer, long length, long offset) {
-            request.set(operation, fd, buffer, length, offset);
-            Completion fresh = new Completion();
-            completion = fresh;
-            return fresh;
-        }
-
-        void complete(long value) {
-            Completion awaited = completion;
-            if (awaited == null) {
-                throw new IllegalStateException("an AIO event has no matching request");
-            }
-            result = value;
-            awaited.complete();
+        void prepare(Transfer transfer, boolean mayWait) {
+            request.set(transfer.operation, transfer.fd, transfer.address, transfer.length, transfer.offset, mayWait);
+            onEnd = transfer.onEnd;
         }
     }
 }

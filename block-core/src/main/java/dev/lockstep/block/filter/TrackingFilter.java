@@ -3,15 +3,17 @@ package dev.lockstep.block.filter;
 import dev.lockstep.block.AbandonableCalls.Call;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Pending;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.WriteRecord;
 import java.nio.ByteBuffer;
 import java.util.Set;
 import org.jspecify.annotations.Nullable;
 
 /// The base class of filters that need the range of every change, but not its data.
 ///
-/// Each write, zero and discard passes [#admit] and then [#finish], on the thread of its request. An admitted range
+/// Each write, zero and discard passes [#admit] and then [#finish], not always on one thread. An admitted range
 /// may have changed, whether the child has completed, declined or failed the request.
 public abstract class TrackingFilter extends FilterDevice {
     /// A lock in which each change holds its range, from before [#admit] until after [#finish].
@@ -69,16 +71,48 @@ public abstract class TrackingFilter extends FilterDevice {
             if (!admit(offset, length, /* mayBlock= */ true)) {
                 throw new IllegalStateException(getClass().getName() + " has declined a blocking change");
             }
-            BlockException failure = null;
-            try {
-                request.run();
-            } catch (BlockException e) {
-                failure = e;
-                throw e;
-            } finally {
-                finish(offset, length, failure);
-            }
+            track(offset, length, request);
         }
+    }
+
+    private void track(long offset, long length, Call request) throws BlockException {
+        BlockException failure = null;
+        try {
+            request.run();
+        } catch (BlockException e) {
+            failure = e;
+            throw e;
+        } finally {
+            finish(offset, length, failure);
+        }
+    }
+
+    @Override
+    public final @Nullable Pending startWriteNow(WriteRecord record, long offset, ByteBuffer source) {
+        Locking locking = locking();
+        if (locking == null) {
+            return startAdmitted(record, offset, source);
+        }
+        RangeLock.Hold range = locking.tryLock(offset, source.remaining());
+        return range == null ? null : range.keepFor(() -> startAdmitted(record, offset, source));
+    }
+
+    private @Nullable Pending startAdmitted(WriteRecord record, long offset, ByteBuffer source) {
+        int length = source.remaining();
+        try {
+            if (!admit(offset, length, /* mayBlock= */ false)) {
+                return null;
+            }
+        } catch (BlockException _) {
+            // The blocking write reports the error.
+            return null;
+        }
+        Pending started = child.startWriteNow(record, offset, source);
+        if (started == null) {
+            finish(offset, length, null);
+            return null;
+        }
+        return () -> track(offset, length, started::await);
     }
 
     @Override

@@ -5,8 +5,10 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.ExtentLimit;
+import dev.lockstep.block.Pending;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.WriteRecord;
 import java.nio.ByteBuffer;
 import java.util.ArrayList;
 import java.util.List;
@@ -124,6 +126,12 @@ final class Aligner implements BlockDevice {
         try (RangeLock.@Nullable Hold hold = lock.tryShared(offset, source.remaining())) {
             return hold != null && device.writeNow(offset, source);
         }
+    }
+
+    @Override
+    public @Nullable Pending startWriteNow(WriteRecord record, long offset, ByteBuffer source) {
+        RangeLock.Hold hold = fits(offset, source) ? lock.tryShared(offset, source.remaining()) : null;
+        return hold == null ? null : hold.keepFor(() -> device.startWriteNow(record, offset, source));
     }
 
     /// Zeroes the whole blocks first, so that nothing has changed if the device rejects the request.

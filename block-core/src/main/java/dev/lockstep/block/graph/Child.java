@@ -11,6 +11,7 @@ import dev.lockstep.block.PagePipe;
 import dev.lockstep.block.Pending;
 import dev.lockstep.block.Placing;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.WriteRecord;
 import dev.lockstep.block.Zeroes;
 import java.nio.ByteBuffer;
 import java.util.EnumSet;
@@ -128,6 +129,19 @@ record Child(
         return source.hasRemaining()
                 && writes.changesNow(offset, source.remaining())
                 && aligned.writeNow(offset, source);
+    }
+
+    @Nullable
+    Pending startWriteNow(WriteRecord record, long offset, ByteBuffer source) {
+        try {
+            checkWrite("write", offset, source.remaining());
+        } catch (BlockException _) {
+            // The blocking write reports the error.
+            return null;
+        }
+        return source.hasRemaining() && writes.changesNow(offset, source.remaining())
+                ? aligned.startWriteNow(record, offset, source)
+                : null;
     }
 
     int storeNow(long offset, int length, PagePipe pipe) throws BlockException {

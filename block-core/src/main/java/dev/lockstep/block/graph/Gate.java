@@ -14,6 +14,7 @@ import dev.lockstep.block.Pending;
 import dev.lockstep.block.Placing;
 import dev.lockstep.block.QuotaExceeded;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.WriteRecord;
 import java.nio.ByteBuffer;
 import java.util.List;
 import java.util.Set;
@@ -232,6 +233,24 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
         } finally {
             leave();
             reportChange(offset, length);
+        }
+    }
+
+    @Override
+    public @Nullable Pending startWriteNow(WriteRecord record, long offset, ByteBuffer source) {
+        Child child = tryEnter();
+        if (child == null) {
+            return null;
+        }
+        Pending started = null;
+        try {
+            started = child.startWriteNow(record, offset, source);
+            return started == null ? null : leavingAfter(started, offset, source.remaining());
+        } finally {
+            assert RequestScope.left();
+            if (started == null) {
+                uncount();
+            }
         }
     }
 
@@ -568,7 +587,7 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
         Child child = enter();
         boolean begun = false;
         try {
-            Pending pending = new EnteredRequest(this, request.begin(child), offset, changedBytes);
+            Pending pending = leavingAfter(request.begin(child), offset, changedBytes);
             begun = true;
             return pending;
         } finally {
@@ -577,6 +596,14 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
                 uncount();
             }
         }
+    }
+
+    /// Counts an asynchronous request as in flight until it has been awaited.
+    private Pending leavingAfter(Pending request, long offset, long changedBytes) {
+        return request.andFinally(() -> {
+            reportChange(offset, changedBytes);
+            uncount();
+        });
     }
 
     private @Nullable Child tryEnter() {
@@ -596,8 +623,7 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
         uncount();
     }
 
-    /// Ends an asynchronous request.
-    void uncount() {
+    private void uncount() {
         turnstile.leave();
     }
 

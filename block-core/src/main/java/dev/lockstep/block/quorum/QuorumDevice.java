@@ -6,9 +6,11 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.Capabilities.Support;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.Pending;
 import dev.lockstep.block.Polling;
 import dev.lockstep.block.RangeSet;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.WriteRecord;
 import dev.lockstep.block.file.BriefCalls;
 import dev.lockstep.block.file.ImageSite;
 import dev.lockstep.block.graph.ExportIdentity;
@@ -382,6 +384,11 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
     @Override
     public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
         writer.write(offset, source, flags);
+    }
+
+    @Override
+    public @Nullable Pending startWriteNow(WriteRecord record, long offset, ByteBuffer source) {
+        return writer.startWriteNow(record, offset, source);
     }
 
     @Override

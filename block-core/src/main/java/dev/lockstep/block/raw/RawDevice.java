@@ -7,7 +7,9 @@ import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.Located;
 import dev.lockstep.block.PagePipe;
+import dev.lockstep.block.Pending;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.WriteRecord;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Resizable;
 import dev.lockstep.block.graph.Step;
@@ -15,6 +17,7 @@ import dev.lockstep.block.graph.StepObserver;
 import java.nio.ByteBuffer;
 import java.util.List;
 import java.util.Set;
+import org.jspecify.annotations.Nullable;
 
 /// The raw format: all of another device, or a range of it. Supports the same non-blocking requests
 /// as that device.
@@ -126,6 +129,11 @@ public final class RawDevice implements BlockDevice, Resizable, Located {
     @Override
     public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
         return file.writeNow(start + offset, source);
+    }
+
+    @Override
+    public @Nullable Pending startWriteNow(WriteRecord record, long offset, ByteBuffer source) {
+        return file.startWriteNow(record, start + offset, source);
     }
 
     @Override

@@ -1,13 +1,17 @@
 package dev.lockstep.block.filter;
 
+import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockDeviceContract;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.DiskModel;
+import dev.lockstep.block.Pending;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.WriteRecord;
 import dev.lockstep.block.memory.MemoryDevice;
 import java.nio.ByteBuffer;
 import java.util.Set;
@@ -63,6 +67,30 @@ class FilterDeviceTest extends BlockDeviceContract {
             }
         };
         assertFalse(filter.writeNow(0, ByteBuffer.allocate(512)));
+    }
+
+    @Test
+    void a_record_does_not_bypass_a_filter_of_writes() {
+        BlockDevice starting = new FilterDevice(new MemoryDevice(512)) {
+            @Override
+            public Pending startWriteNow(WriteRecord record, long offset, ByteBuffer source) {
+                return Pending.DONE;
+            }
+        };
+        BlockDevice filter = new FilterDevice(starting) {
+            @Override
+            public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) {}
+
+            @Override
+            public boolean writeNow(long offset, ByteBuffer source) {
+                return true;
+            }
+        };
+
+        assertNull(filter.startWriteNow(new WriteRecord(), 0, ByteBuffer.allocate(512)));
+        assertEquals(
+                Pending.DONE,
+                new FilterDevice(starting) {}.startWriteNow(new WriteRecord(), 0, ByteBuffer.allocate(512)));
     }
 
     @Test

@@ -253,7 +253,7 @@ final class QueueWorker {
         heldBytes.addAndGet(request.heldBytes());
         if (isAlone
                 && !request.isRead()
-                && threads.offerRequest(request::runBlockingStep, () -> {
+                && threads.offer(request::runBlockingStep, () -> {
                     hasJob = false;
                     returned.add(request);
                 })) {

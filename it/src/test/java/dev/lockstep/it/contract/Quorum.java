@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Records;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.open.Inherited;
@@ -116,7 +117,7 @@ final class Quorum extends Redundancy {
 
     @Override
     BlockDevice client() {
-        return new Gate(device());
+        return new Gate(Records.alternating(device()));
     }
 
     @Override

@@ -3,12 +3,10 @@ package dev.lockstep.it.member;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 import static org.junit.jupiter.api.Assertions.assertEquals;
-import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
-import dev.lockstep.block.DedicatedThread;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.filter.FilterDevice;
@@ -254,8 +252,6 @@ final class NodeHostIT {
             });
             try {
                 until(() -> hanging.entered.getCount() == 0);
-                // No replica may have entered its disk on a shared event loop.
-                assertFalse(hanging.inline.get());
                 hosts.get(1).execute("vm2", "quit", Json.object());
                 until(() -> hosts.get(1).failure("vm2").isPresent());
                 writeAndRead(healthy, connect(hosts.get(1), "vm1"));
@@ -423,7 +419,6 @@ final class NodeHostIT {
     /// Disks whose writes block once they are armed.
     private static final class HangingDisks implements UnaryOperator<Gate> {
         final AtomicBoolean armed = new AtomicBoolean();
-        final AtomicBoolean inline = new AtomicBoolean();
         final CountDownLatch entered = new CountDownLatch(3);
         final Semaphore release = new Semaphore(0);
 
@@ -432,19 +427,21 @@ final class NodeHostIT {
             return new Gate(new FilterDevice(disk) {
                 @Override
                 public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
-                    if (armed.get()) {
-                        entered.countDown();
-                        release.acquireUninterruptibly();
-                    }
+                    hang();
                     child.write(offset, source, flags);
                 }
 
                 @Override
                 public boolean writeNow(long offset, ByteBuffer source) {
-                    if (!DedicatedThread.isCurrent()) {
-                        inline.set(true);
-                    }
+                    hang();
                     return false;
+                }
+
+                private void hang() {
+                    if (armed.get()) {
+                        entered.countDown();
+                        release.acquireUninterruptibly();
+                    }
                 }
             });
         }

@@ -3,9 +3,10 @@ package dev.lockstep.nbd.client;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Pending;
+import dev.lockstep.block.WriteRecord;
+import dev.lockstep.block.WriteRecord.Progress;
 import dev.lockstep.nbd.NbdProtocol;
 import dev.lockstep.nbd.SiteCommand;
-import dev.lockstep.unix.JobCarrier;
 import java.nio.ByteBuffer;
 import java.util.HashMap;
 import java.util.List;
@@ -20,7 +21,7 @@ import org.jspecify.annotations.Nullable;
 ///
 /// A request is settled once, by its reply or by the end of the connection. The waiter is woken when the request is
 /// settled and neither the reader nor the writer holds its buffer.
-final class ClientRequest implements Pending {
+final class ClientRequest implements Pending, WriteRecord.Reply {
     /// A pseudo-command that sends no bytes, and succeeds if the connection works.
     static final int NOTHING = -1;
 
@@ -60,6 +61,9 @@ final class ClientRequest implements Pending {
 
     /// Whether the waiter may read replies. It is written before `waiter`.
     private volatile boolean waiterReads;
+
+    /// The thread in [#readConnection]. Unlike the waiter, it leaves when any reply has arrived.
+    private volatile @Nullable Thread reader;
 
     /// Set before the request is published in its slot.
     long cookie;
@@ -102,6 +106,11 @@ final class ClientRequest implements Pending {
     /// Whether its payload is sent.
     boolean sendsPayload() {
         return isWrite(command) || command == NOTHING || (flags & NbdProtocol.CMD_FLAG_PAYLOAD_LEN) != 0;
+    }
+
+    /// Returns at least the size of the header and the data that are sent.
+    long sentBytes() {
+        return NbdProtocol.EXTENDED_REQUEST_BYTES + (isWrite(command) ? length : 0);
     }
 
     /// Returns the length field of the header: the payload's length if the payload carries the range's length,
@@ -194,6 +203,10 @@ final class ClientRequest implements Pending {
         if ((state.getAndUpdate(now -> now | DONE) & DONE) == 0) {
             connection.retire(this);
             LockSupport.unpark(waiter);
+            Thread parked = reader;
+            if (!Thread.currentThread().equals(parked)) {
+                LockSupport.unpark(parked);
+            }
         }
     }
 
@@ -219,11 +232,36 @@ final class ClientRequest implements Pending {
 
     /// Wakes the waiting thread if it may read replies.
     boolean wakeToRead() {
-        boolean reads = isReadByWaiter();
+        Thread thread = isReadByWaiter() ? waiter : reader;
+        boolean reads = thread != null && !isSettled();
         if (reads) {
-            LockSupport.unpark(waiter);
+            LockSupport.unpark(thread);
         }
         return reads;
+    }
+
+    @Override
+    public Progress progress() {
+        if (!isDone()) {
+            return Progress.WAITING;
+        }
+        return Outcome.SUCCESS.equals(outcome.get()) ? Progress.COMPLETE : Progress.BLOCKED;
+    }
+
+    @Override
+    public Object connection() {
+        return connection;
+    }
+
+    @Override
+    public void readConnection() {
+        reader = Thread.currentThread();
+        while (!isDone() && !connection.replies().readArrived(this)) {
+            LockSupport.park(this);
+            // An embedding program may interrupt all threads, and an interrupted thread does not park.
+            boolean _ = Thread.interrupted();
+        }
+        reader = null;
     }
 
     private boolean isDone() {
@@ -232,9 +270,6 @@ final class ClientRequest implements Pending {
 
     @Override
     public void await() throws BlockException {
-        if (!isDone()) {
-            JobCarrier.tryWait(() -> park(true));
-        }
         if (!isDone()) {
             park(connection.replies().mayCallerRead());
         }

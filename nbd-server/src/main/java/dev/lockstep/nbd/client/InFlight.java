@@ -2,6 +2,7 @@ package dev.lockstep.nbd.client;
 
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.atomic.AtomicInteger;
+import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.atomic.AtomicReferenceArray;
 import java.util.function.Consumer;
 import java.util.function.Predicate;
@@ -18,6 +19,7 @@ final class InFlight {
     private final AtomicReferenceArray<@Nullable ClientRequest> slots;
     private final Semaphore free;
     private final AtomicInteger sequence = new AtomicInteger();
+    private final AtomicLong sentBytes = new AtomicLong();
 
     InFlight(int max) {
         slots = new AtomicReferenceArray<>(max);
@@ -40,6 +42,7 @@ final class InFlight {
     }
 
     private void place(ClientRequest request) {
+        sentBytes.addAndGet(request.sentBytes());
         int number = sequence.getAndIncrement();
         int slot = Integer.remainderUnsigned(number, slots.length());
         while (true) {
@@ -54,6 +57,7 @@ final class InFlight {
     /// Frees the slot.
     void remove(ClientRequest request) {
         if (slots.compareAndSet((int) request.cookie & SLOT_MASK, request, null)) {
+            sentBytes.addAndGet(-request.sentBytes());
             free.release();
         }
     }
@@ -81,6 +85,11 @@ final class InFlight {
 
     private static int number(ClientRequest request) {
         return (int) (request.cookie >> SLOT_BITS);
+    }
+
+    /// Returns the size of the requests on the wire, which is the most that the socket still has to send.
+    long sentBytes() {
+        return sentBytes.get();
     }
 
     int count() {

@@ -9,6 +9,7 @@ import java.nio.ByteBuffer;
 import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.concurrent.atomic.AtomicLong;
 import org.jspecify.annotations.Nullable;
 
 /// Parses the replies of one connection. Every field is validated against the request before it is used.
@@ -23,14 +24,27 @@ final class Incoming {
     private final ReplyInput input;
     private final RemoteExport export;
 
+    /// Counts the replies and chunks. Only the thread that reads changes it.
+    private final AtomicLong replies = new AtomicLong();
+
     Incoming(InFlight inFlight, ReplyInput input, RemoteExport export) {
         this.inFlight = inFlight;
         this.input = input;
         this.export = export;
     }
 
+    long replies() {
+        return replies.get();
+    }
+
+    /// Whether everything that has been received is handled.
+    boolean isDrained() {
+        return input.isEmpty();
+    }
+
     /// Handles one reply or one chunk of it.
     void readReply() throws IOException {
+        replies.setRelease(replies.getPlain() + 1);
         int magic = input.need(NbdProtocol.SIMPLE_REPLY_BYTES).getInt();
         switch (magic) {
             case NbdProtocol.SIMPLE_REPLY_MAGIC -> {

@@ -5,6 +5,7 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.Pending;
+import dev.lockstep.block.WriteRecord;
 import dev.lockstep.block.graph.ExportIdentity;
 import dev.lockstep.nbd.Deadline;
 import dev.lockstep.nbd.HeaderStyle;
@@ -52,7 +53,7 @@ public final class NbdConnection implements AutoCloseable {
         this.identity = Connecting.identify(options, link);
         this.hasSite = dialogue.hasSite;
         this.inFlight = new InFlight(options.maxInFlight());
-        this.outgoing = new Outgoing(this, link, export.headers());
+        this.outgoing = new Outgoing(this, link, inFlight, export.headers());
         Incoming incoming = new Incoming(inFlight, dialogue.input(), export);
         this.replies = new ReplyReader(this, incoming, inFlight, options.waitersRead());
     }
@@ -171,6 +172,27 @@ public final class NbdConnection implements AutoCloseable {
         }
         inFlight.add(request);
         send(request);
+        return request;
+    }
+
+    /// Adds a write without flags to a record. It does not block.
+    ClientRequest startWriteNow(WriteRecord record, long offset, ByteBuffer payload) {
+        String refusal = export.refusal(NbdProtocol.CMD_WRITE, 0, offset, payload.remaining());
+        ClientRequest request = newRequest(NbdProtocol.CMD_WRITE, 0, offset, payload.remaining(), payload);
+        record.addReply(request);
+        if (refusal != null) {
+            request.fail(Kind.INVALID, refusal, null);
+        } else if (!inFlight.tryAdd(request)) {
+            record.block();
+            Thread.startVirtualThread(() -> {
+                inFlight.add(request);
+                send(request);
+            });
+        } else if (isLost()) {
+            send(request);
+        } else {
+            outgoing.sendWith(record, request);
+        }
         return request;
     }
 

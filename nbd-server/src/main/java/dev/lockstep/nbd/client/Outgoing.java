@@ -1,17 +1,18 @@
 package dev.lockstep.nbd.client;
 
+import dev.lockstep.block.WriteRecord;
 import dev.lockstep.nbd.HeaderStyle;
 import dev.lockstep.nbd.NbdProtocol;
 import java.io.IOException;
+import java.net.StandardSocketOptions;
 import java.nio.ByteBuffer;
-import java.nio.channels.GatheringByteChannel;
 import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.atomic.AtomicInteger;
 import org.jspecify.annotations.Nullable;
 
 /// The sending side of a connection, as a combining writer. Any thread may send. A thread that finds no active
 /// writer becomes the writer, and writes the requests of all threads until the queue is empty.
-final class Outgoing {
+final class Outgoing implements WriteRecord.Step {
     /// 32 requests of 4 KiB with their headers leave in one system call.
     private static final int STAGING_BYTES = 256 << 10;
 
@@ -26,7 +27,8 @@ final class Outgoing {
     private static final int BATCHES_MAX = 16;
 
     private final NbdConnection connection;
-    private final GatheringByteChannel channel;
+    private final Link channel;
+    private final InFlight inFlight;
     private final boolean extended;
     private final ConcurrentLinkedQueue<ClientRequest> queue = new ConcurrentLinkedQueue<>();
 
@@ -37,7 +39,11 @@ final class Outgoing {
 
     private ByteBuffer staging = ByteBuffer.allocateDirect(FIRST_BYTES);
 
-    Outgoing(NbdConnection connection, GatheringByteChannel channel, HeaderStyle headers) {
+    /// How much the socket was last found to take without blocking.
+    private int socketBytes;
+
+    Outgoing(NbdConnection connection, Link channel, InFlight inFlight, HeaderStyle headers) {
+        this.inFlight = inFlight;
         this.connection = connection;
         this.channel = channel;
         this.extended = headers == HeaderStyle.EXTENDED;
@@ -63,11 +69,41 @@ final class Outgoing {
         }
     }
 
+    /// Queues a request. If there is no active writer, the record becomes the writer.
+    void sendWith(WriteRecord record, ClientRequest request) {
+        queue.add(request);
+        if (backlog.getAndIncrement() == 0) {
+            record.addSend(this);
+        }
+    }
+
+    /// Writes one batch if the socket can take all requests in flight, even if the server reads none of them.
+    @Override
+    public boolean runNow() {
+        try {
+            if (inFlight.sentBytes() > socketBytes) {
+                socketBytes = channel.socket().getOption(StandardSocketOptions.SO_SNDBUF);
+            }
+            boolean _ = Thread.interrupted(); // An interrupted write would close the socket.
+            if (inFlight.sentBytes() > socketBytes || writeBatch()) {
+                runElsewhere();
+            }
+        } catch (IOException e) {
+            connection.lose(e);
+        }
+        return true;
+    }
+
+    @Override
+    public void runElsewhere() {
+        Thread.startVirtualThread(this::drain);
+    }
+
     private void drain() {
         try {
             for (int batch = 1; writeBatch(); batch++) {
                 if (batch == BATCHES_MAX) {
-                    Thread.startVirtualThread(this::drain);
+                    runElsewhere();
                     return;
                 }
             }

@@ -10,6 +10,7 @@ import dev.lockstep.block.Capabilities.Support;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.Pending;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.WriteRecord;
 import dev.lockstep.block.file.Flusher;
 import dev.lockstep.block.file.ImageSite;
 import dev.lockstep.block.graph.Abortable;
@@ -24,6 +25,7 @@ import java.nio.ByteBuffer;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Set;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.Consumer;
@@ -277,6 +279,31 @@ public final class RemoteDevice implements Startable, Abortable, ExportClient, I
         return startTransfer(NbdProtocol.CMD_WRITE, fuaFlag(flags), offset, source);
     }
 
+    @Override
+    public @Nullable Pending startWriteNow(WriteRecord record, long offset, ByteBuffer source) {
+        if (source.remaining() > export.payloadMax()) {
+            return null;
+        }
+        int length = source.remaining();
+        ByteBuffer bytes = source.duplicate();
+        // Any later attempt is made by the thread that awaits the write.
+        AtomicBoolean isStarting = new AtomicBoolean(true);
+        Pending started = start(
+                NbdProtocol.CMD_WRITE,
+                0,
+                offset,
+                length,
+                bytes,
+                connection -> isStarting.getAndSet(false)
+                        ? connection.startWriteNow(record, offset, bytes)
+                        : connection.startRequest(NbdProtocol.CMD_WRITE, 0, offset, length, bytes));
+        if (isStarting.getAndSet(false)) {
+            // The verifier needs a flush first.
+            record.block();
+        }
+        return started;
+    }
+
     /// Sends a [#zero] of at most 1 GiB without [WriteFlag#FAST].
     @Override
     public Pending startZero(long offset, long length, Set<WriteFlag> flags) {
@@ -350,16 +377,23 @@ public final class RemoteDevice implements Startable, Abortable, ExportClient, I
     }
 
     private Pending start(int command, int flags, long offset, long length, @Nullable ByteBuffer payload) {
-        DiskSamples samples = connections.samples;
-        return samples == null
-                ? send(command, flags, offset, length, payload)
-                : samples.start(() -> send(command, flags, offset, length, payload), command, offset, length, payload);
-    }
-
-    private Pending send(int command, int flags, long offset, long length, @Nullable ByteBuffer payload) {
         // The caller may change the position of its buffer while it waits.
         ByteBuffer bytes = payload == null ? null : payload.duplicate();
-        Replay.Attempt attempt = connection -> connection.startRequest(command, flags, offset, length, bytes);
+        return start(
+                command, flags, offset, length, bytes, it -> it.startRequest(command, flags, offset, length, bytes));
+    }
+
+    private Pending start(
+            int command, int flags, long offset, long length, @Nullable ByteBuffer bytes, Replay.Attempt attempt) {
+        DiskSamples samples = connections.samples;
+        return samples == null
+                ? send(command, flags, offset, length, bytes, attempt)
+                : samples.start(
+                        () -> send(command, flags, offset, length, bytes, attempt), command, offset, length, bytes);
+    }
+
+    private Pending send(
+            int command, int flags, long offset, long length, @Nullable ByteBuffer bytes, Replay.Attempt attempt) {
         WriteVerifier verifier = connections.verifier();
         FlushTracker tracker = flushes;
         long covered = tracker == null ? 0 : tracker.acknowledged();

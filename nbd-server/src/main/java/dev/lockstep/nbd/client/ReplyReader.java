@@ -1,16 +1,17 @@
 package dev.lockstep.nbd.client;
 
+import dev.lockstep.unix.LoopThreads;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.locks.LockSupport;
-import org.jspecify.annotations.Nullable;
+import java.util.function.BooleanSupplier;
 
 /// Decides which thread reads the replies of a connection; only one reads at a time.
 ///
 /// By default a dedicated reader thread does, and wakes the callers whose requests have settled. With
 /// [RemoteOptions#waitersRead], a platform thread that awaits a reply reads for all callers until its own reply has
-/// arrived, which avoids a wake-up. A [dev.lockstep.unix.JobCarrier] always does so. The reader thread yields to such
+/// arrived, which avoids a wake-up. The threads of an event loop always do so. The reader thread yields to such
 /// threads and checks again after a short time. Replies that no thread awaits are therefore still read, which a server
 /// may need before it accepts more requests, and the end of an idle connection is detected.
 ///
@@ -62,7 +63,7 @@ final class ReplyReader {
             waiterHasRead = false;
             if (isNeeded && taken.compareAndSet(false, true)) {
                 wanted = false;
-                readUntil(null);
+                readUntil(() -> wanted);
             }
             LockSupport.parkNanos(this, (isSteady ? ASIDE_LONG : ASIDE).toNanos());
         }
@@ -71,7 +72,8 @@ final class ReplyReader {
     /// Whether the calling thread may read replies. Virtual threads do not, because waking one is cheaper than letting
     /// it wait for a socket.
     boolean mayCallerRead() {
-        return waitersRead && !Thread.currentThread().isVirtual();
+        return (waitersRead || LoopThreads.isCurrent())
+                && !Thread.currentThread().isVirtual();
     }
 
     /// Reads until the request is settled, unless another thread is reading.
@@ -87,6 +89,21 @@ final class ReplyReader {
             }
             return false;
         }
+        return tryReadUntil(request::isSettled);
+    }
+
+    /// Waits for one reply and reads all that have arrived with it, unless another thread is reading.
+    ///
+    /// @param request a request without whose reply the wait would be endless
+    /// @return false if the caller must park until it is woken
+    boolean readArrived(ClientRequest request) {
+        long before = incoming.replies();
+        return !connection.isLost()
+                && !request.isSettled()
+                && tryReadUntil(() -> (request.isSettled() || incoming.replies() > before) && incoming.isDrained());
+    }
+
+    private boolean tryReadUntil(BooleanSupplier isEnough) {
         if (!taken.compareAndSet(false, true)) {
             wanted = true;
             if (!taken.compareAndSet(false, true)) {
@@ -95,17 +112,17 @@ final class ReplyReader {
         }
         waiterHasRead = true;
         boolean interrupted = Thread.interrupted(); // An interrupted read would close the socket.
-        readUntil(request);
+        readUntil(isEnough);
         if (interrupted) {
             Thread.currentThread().interrupt();
         }
         return true;
     }
 
-    /// Reads until the given request is settled, or without a request until a waiter wants to read.
-    private void readUntil(@Nullable ClientRequest request) {
+    /// Reads replies, and then gives up the role of the reader, which the caller has taken.
+    private void readUntil(BooleanSupplier isEnough) {
         try {
-            while (!connection.isLost() && !(request == null ? wanted : request.isSettled())) {
+            while (!connection.isLost() && !isEnough.getAsBoolean()) {
                 incoming.readReply();
             }
         } catch (IOException | RuntimeException e) {

@@ -13,6 +13,9 @@
 /// threads are not interrupted, a thread that awaits a reply reads instead of the reader thread (`ReplyReader`).
 /// Copies use this mode, with one connection for each worker.
 ///
+/// **Records.** An event loop queues the writes of a tick, sends them together, and lends a thread to read their
+/// replies ([dev.lockstep.block.WriteRecord]).
+///
 /// **Buffer ownership.** A payload belongs to its request until the request has settled *and* neither the writer
 /// nor the reader is accessing it. A request that timed out or was aborted therefore returns only when its buffer
 /// is free. The socket is closed first so that this happens promptly.

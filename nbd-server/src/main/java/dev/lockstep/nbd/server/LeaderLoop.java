@@ -2,7 +2,6 @@ package dev.lockstep.nbd.server;
 
 import dev.lockstep.nbd.server.transmission.BlockingJobs;
 import dev.lockstep.nbd.server.transmission.LoopPacing;
-import dev.lockstep.unix.JobCarrier;
 import dev.lockstep.unix.LoopThreads;
 import dev.lockstep.unix.LoopThreads.LeadLost;
 import dev.lockstep.unix.LoopThreads.Turn;
@@ -38,13 +37,6 @@ final class LeaderLoop extends SingleThreadIoEventLoop implements BlockingJobs {
     private static final int TASKS_MAX = 1024;
 
     private static final long UNWATCHED = 0;
-
-    static {
-        if (!JobCarrier.isAvailable()) {
-            LOG.warn("cannot schedule virtual threads in this JVM, so lone writes and flushes are slower."
-                    + " Run JDK 25 with --add-opens=java.base/java.lang=ALL-UNNAMED");
-        }
-    }
 
     private final Polling polling;
     private final boolean isReplicated;
@@ -143,8 +135,8 @@ final class LeaderLoop extends SingleThreadIoEventLoop implements BlockingJobs {
             if (!current.finishJobs()) {
                 polling.maySleep = maySleep;
                 runIo();
-                runEvents();
             }
+            runEvents();
             runTasks();
         } catch (LeadLost e) {
             throw e;
@@ -227,11 +219,5 @@ final class LeaderLoop extends SingleThreadIoEventLoop implements BlockingJobs {
     public boolean offer(Runnable work, Runnable then) {
         LoopThreads current = threads;
         return current != null && current.offer(work, then);
-    }
-
-    @Override
-    public boolean offerRequest(Runnable work, Runnable then) {
-        LoopThreads current = threads;
-        return current != null && current.offerRequest(work, then);
     }
 }

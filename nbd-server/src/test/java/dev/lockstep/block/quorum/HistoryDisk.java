@@ -7,6 +7,7 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.Records;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.graph.Resizable;
 import java.nio.ByteBuffer;
@@ -94,7 +95,7 @@ final class HistoryDisk implements BlockDevice, Resizable {
         ByteBuffer data = source.slice();
         change(offset, data.limit(), it -> ExpectedDisk.versionOf(data, it), flags, () -> {
             if (!rig.dropsWrites) {
-                device.write(offset, source, flags);
+                Records.write(device, offset, source, flags, expected.now());
             }
         });
     }

@@ -6,10 +6,10 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
-import dev.lockstep.block.DedicatedThread;
 import dev.lockstep.block.Pending;
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
+import dev.lockstep.block.WriteBatch;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.memory.MemoryDevice;
@@ -23,7 +23,6 @@ import dev.lockstep.nbd.tls.ClientTls;
 import dev.lockstep.nbd.tls.ServerTls;
 import dev.lockstep.nbd.tls.TlsCredentials;
 import dev.lockstep.nbd.tls.TlsCredentials.Endpoint;
-import dev.lockstep.unix.JobCarrier;
 import dev.lockstep.unix.LoopThreads;
 import java.io.IOException;
 import java.nio.ByteBuffer;
@@ -72,7 +71,7 @@ class LeaderLoopTest {
         /// Declines the last slot, like a write that needs a read first.
         @Override
         public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
-            boolean caches = DedicatedThread.isCurrent() && offset < size() - SLOT_BYTES;
+            boolean caches = WriteBatch.isCurrent() && offset < size() - SLOT_BYTES;
             if (caches) {
                 write(offset, source, WriteFlag.NONE);
             }
@@ -98,8 +97,8 @@ class LeaderLoopTest {
         }
 
         private void awaitTurn() throws BlockException {
-            onLoopThreads.addAndGet(LoopThreads.isCurrent() || JobCarrier.isCurrent() ? 1 : 0);
-            dedicated = DedicatedThread.isCurrent();
+            onLoopThreads.addAndGet(LoopThreads.isCurrent() ? 1 : 0);
+            dedicated = WriteBatch.isCurrent();
             turn.acquireUninterruptibly();
             turn.release();
             if (full) {

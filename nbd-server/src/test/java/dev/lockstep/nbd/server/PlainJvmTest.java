@@ -52,11 +52,6 @@ class PlainJvmTest {
                 .start();
         try (BufferedReader output = server.inputReader()) {
             assertEquals("ready: unix:" + socket, output.readLine());
-            assertEquals(
-                    1,
-                    Files.readAllLines(log).stream()
-                            .filter(it -> it.matches(".*WARN.* are slower.*--add-opens=java.base/java.lang=.*"))
-                            .count());
             try (RawClient client = RawClient.simple(new Address.Unix(socket), "disk")) {
                 client.request(NbdProtocol.CMD_READ, 1, 0, MIB);
                 assertEquals(new RawClient.Simple(0, 1), client.simpleReply());

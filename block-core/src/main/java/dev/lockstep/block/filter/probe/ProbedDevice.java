@@ -4,12 +4,15 @@ import static dev.lockstep.block.filter.probe.ImageFormat.PROBE_BYTES;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.Pending;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.WriteRecord;
 import dev.lockstep.block.filter.ResizableFilter;
 import dev.lockstep.block.graph.Gate;
 import java.nio.ByteBuffer;
 import java.util.Set;
+import org.jspecify.annotations.Nullable;
 
 /// A filter above an image that was probed as raw. It rejects writes that would make the first sector look like
 /// another format.
@@ -41,6 +44,11 @@ public final class ProbedDevice extends ResizableFilter {
     @Override
     public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
         return offset >= PROBE_BYTES && child.writeNow(offset, source);
+    }
+
+    @Override
+    public @Nullable Pending startWriteNow(WriteRecord record, long offset, ByteBuffer source) {
+        return offset >= PROBE_BYTES ? child.startWriteNow(record, offset, source) : null;
     }
 
     @Override

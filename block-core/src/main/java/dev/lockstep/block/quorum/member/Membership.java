@@ -301,8 +301,7 @@ public final class Membership {
     /// @return whether a child still awaits its check
     public boolean followChildren() throws BlockException {
         for (Voter voter : ledger.all()) {
-            if (voter.isRedirected()
-                    || (mirrored != null && voter.gate().device().equals(mirrored))) {
+            if (hasNewDevice(voter)) {
                 try (var _ = io.lockAll()) {
                     follow(voter);
                 }
@@ -320,6 +319,21 @@ public final class Membership {
             admitReturned();
         }
         return hasReturned();
+    }
+
+    private boolean hasNewDevice(Voter voter) {
+        return voter.isRedirected()
+                || (mirrored != null && voter.gate().device().equals(mirrored));
+    }
+
+    /// Whether all children work, and [#followChildren] has nothing to do. It does not block.
+    public boolean isSteady() {
+        for (Voter voter : ledger.all()) {
+            if (!voter.isWorking() || hasNewDevice(voter) || voter.hasReconnected()) {
+                return false;
+            }
+        }
+        return true;
     }
 
     private boolean hasReturned() {

@@ -3,6 +3,7 @@ package dev.lockstep.block.quorum.state;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Waiter;
+import dev.lockstep.block.file.IoPool;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.ArrayList;
@@ -10,6 +11,8 @@ import java.util.BitSet;
 import java.util.Comparator;
 import java.util.List;
 import java.util.Optional;
+import java.util.concurrent.Executor;
+import java.util.concurrent.Semaphore;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Predicate;
 import java.util.stream.Stream;
@@ -26,6 +29,9 @@ public final class Ballot<P extends Participant> {
         void run(int index, P participant) throws IOException;
     }
 
+    /// Limits the platform threads of all ballots. Further calls use virtual threads.
+    private static final Semaphore SYNC_THREADS = new Semaphore(32);
+
     private final List<P> participants;
     private final int enough;
 
@@ -33,6 +39,7 @@ public final class Ballot<P extends Participant> {
     private final boolean isBinding;
 
     private final Waiter waiter = new Waiter();
+    private Executor threads = Thread::startVirtualThread;
 
     /// Whether no call is awaited any more.
     private volatile boolean isOver;
@@ -78,13 +85,37 @@ public final class Ballot<P extends Participant> {
         return new Ballot<>(participants, enough, true).await(timeout, isSuspect, call);
     }
 
+    /// Begins a request whose calls the caller starts itself, on the participants that are not skipped. It then
+    /// collects their results with [#await] or [#collect].
+    public static <P extends Participant> Ballot<P> begin(List<P> participants, int enough) {
+        return new Ballot<>(participants, enough, true);
+    }
+
+    /// Gives the calls platform threads, because they sync. A virtual thread would pass that on, which costs two more
+    /// wake-ups.
+    public Ballot<P> syncing() {
+        threads = call -> IoPool.start(SYNC_THREADS, call);
+        return this;
+    }
+
+    /// Runs calls that do not block on the calling thread.
+    public Ballot<P> collect(Call<P> call) {
+        for (int index = 0; index < participants.size(); index++) {
+            if (!wasSkipped(index)) {
+                run(index, call);
+            }
+        }
+        return this;
+    }
+
     /// Runs a request that changes nothing, and abandons it after a tenth of the time-out. The participant stays
     /// online, because only the answers of others can show that it is dispensable.
     public static <P extends Participant> Ballot<P> attempt(P participant, Duration timeout, Call<P> call) {
         return new Ballot<>(List.of(participant), 0, false).await(timeout, _ -> true, call);
     }
 
-    private Ballot<P> await(@Nullable Duration timeout, Predicate<P> isSuspect, Call<P> call) {
+    /// Runs the calls and waits for them, as [#hold(List, int, Duration, Predicate, Call)] describes.
+    public Ballot<P> await(@Nullable Duration timeout, Predicate<P> isSuspect, Call<P> call) {
         for (int index = participants.size() - 1; index >= 0; index--) {
             int own = index;
             if (wasSkipped(own)) {
@@ -93,7 +124,7 @@ public final class Ballot<P extends Participant> {
             if (own == 0 && timeout == null) {
                 run(own, call);
             } else {
-                Thread.startVirtualThread(() -> run(own, call));
+                threads.execute(() -> run(own, call));
             }
         }
         long brief = timeout == null ? Waiter.UNLIMITED : timeout.toNanos() / Participant.SUSPECT_DIVISOR;

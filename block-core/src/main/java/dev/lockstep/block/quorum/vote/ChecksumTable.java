@@ -253,6 +253,11 @@ public final class ChecksumTable {
         return pages.unwritten(first, end).isEmpty();
     }
 
+    /// Whether a write needs neither a read for its checksums nor [#makeRoom]. It does not block.
+    public boolean acceptsNow(long offset, long length) {
+        return !isEnabled() || ((offset | length) % BLOCK_BYTES == 0 && !ChecksumPages.exceedsBudget(1));
+    }
+
     /// Writes changes while they take too much memory. The caller holds no range lock.
     public void makeRoom() {
         boolean mayHaveMore = isEnabled() && settings.writes();

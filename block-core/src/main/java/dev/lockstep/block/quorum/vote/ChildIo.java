@@ -10,10 +10,12 @@ import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.RangeSet;
 import dev.lockstep.block.RangeSet.Run;
+import dev.lockstep.block.WriteRecord;
 import dev.lockstep.block.copy.CopyOptions;
 import dev.lockstep.block.copy.ExtentMaps;
 import dev.lockstep.block.copy.Sink;
 import dev.lockstep.block.copy.SparseSink;
+import dev.lockstep.block.file.IoCall;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.quorum.state.Ballot;
 import dev.lockstep.block.quorum.state.StateCopy;
@@ -94,6 +96,12 @@ public final class ChildIo {
         return locks.exclusive(blocks.first(), blocks.end() - blocks.first());
     }
 
+    /// Locks like [#lockBlocks], or returns null if that might block.
+    public RangeLock.@Nullable Hold tryLockBlocks(long offset, long length) {
+        Run blocks = Comparison.wholePages(new Run(offset, offset + length));
+        return locks.tryExclusive(blocks.first(), blocks.end() - blocks.first());
+    }
+
     /// Whether the children that pass a test are enough for a read. The write-only ones count as they do for a write.
     public boolean isReadQuorum(Predicate<Voter> responds) {
         int count = 0;
@@ -134,8 +142,16 @@ public final class ChildIo {
     public Ballot<Voter> hold(
             List<Voter> asked, int enough, Operation operation, long offset, long length, Ballot.Call<Voter> call) {
         boolean isGuarded = operation == Operation.WRITE && isRedundant();
-        Ballot<Voter> ballot =
-                hold(asked, enough, isGuarded ? (index, voter) -> voter.change(() -> call.run(index, voter)) : call);
+        Ballot<Voter> ballot = begin(asked, enough);
+        await(
+                operation == Operation.FLUSH ? ballot.syncing() : ballot,
+                isGuarded ? (index, voter) -> voter.change(() -> call.run(index, voter)) : call);
+        return reportFailures(asked, ballot, operation, offset, length);
+    }
+
+    private Ballot<Voter> reportFailures(
+            List<Voter> asked, Ballot<Voter> ballot, Operation operation, long offset, long length) {
+        boolean isGuarded = operation == Operation.WRITE && isRedundant();
         for (int index = 0; index < asked.size(); index++) {
             BlockException failure = ballot.failure(index);
             if (failure != null
@@ -178,8 +194,8 @@ public final class ChildIo {
         }
     }
 
-    /// Waits for at least as many children as the quorum needs to stay at its threshold.
-    private Ballot<Voter> hold(List<Voter> asked, int enough, Ballot.Call<Voter> call) {
+    /// Begins a ballot that waits for at least as many children as the quorum needs to stay at its threshold.
+    private Ballot<Voter> begin(List<Voter> asked, int enough) {
         int needed = settings.threshold();
         for (Voter other : ledger.voters()) {
             if (!asked.contains(other)) {
@@ -188,9 +204,11 @@ public final class ChildIo {
                 other.wasAsked = true;
             }
         }
-        return Ballot.hold(
-                asked,
-                Math.max(enough, needed),
+        return Ballot.begin(asked, Math.max(enough, needed));
+    }
+
+    private Ballot<Voter> await(Ballot<Voter> ballot, Ballot.Call<Voter> call) {
+        return ballot.await(
                 isRedundant() ? settings.ioTimeout() : null,
                 it -> it.checksums.isOverdue() || Stream.ofNullable(it.copy).anyMatch(StateCopy::isOverdue),
                 call);
@@ -239,6 +257,52 @@ public final class ChildIo {
             boolean isLoss = !ballot.wasSkipped(index) && ledger.flushes.noteSync(voter, ballot.failure(index));
             boolean _ = ledger.flushes.endFlush(voter, syncs.get(index), !isLoss);
         }
+        return commit(ballot, offset, end, isDurable, update, losses);
+    }
+
+    /// Starts a write of whole blocks as a record, unless it must wait for the state files or a child is not current
+    /// in its range. The caller holds the lock of its blocks.
+    ///
+    /// @return the rest of [#change], which must be called; null if nothing has been started
+    public @Nullable IoCall<Boolean> startChange(
+            WriteRecord record, long offset, ByteBuffer data, ChecksumUpdate update) {
+        int length = data.remaining();
+        List<Voter> all = ledger.all();
+        if (ledger.plainVoters(offset, offset + length).size() < ledger.voters().size()
+                || !store.intendNow(offset, length)) {
+            return null;
+        }
+        requests.increment();
+        checksums.announce(StateRecord.starts(store.last().sequence()), update);
+        long losses = ledger.flushes.losses();
+        Ballot<Voter> ballot = begin(all, settings.threshold());
+        List<ChildWrite> writes = new ArrayList<>(all.size());
+        for (int index = 0; index < all.size(); index++) {
+            writes.add(new ChildWrite(all.get(index), isRedundant(), offset, data));
+            if (ballot.wasSkipped(index)) {
+                record.block();
+            } else {
+                writes.getLast().start(record);
+            }
+        }
+        Ballot.Call<Voter> call = (index, _) -> writes.get(index).await();
+        return () -> {
+            reportFailures(
+                    all,
+                    record.isComplete() ? ballot.collect(call) : await(ballot, call),
+                    Operation.WRITE,
+                    offset,
+                    length);
+            return commit(ballot, offset, offset + length, false, update, losses);
+        };
+    }
+
+    /// Records the outcome of a write, and returns whether its buffer is free.
+    ///
+    /// @param losses the value of [FlushTracker#losses] before the write
+    private boolean commit(
+            Ballot<Voter> ballot, long offset, long end, boolean isDurable, ChecksumUpdate update, long losses)
+            throws BlockException {
         List<Voter> writers = ballot.succeeded();
         try {
             if (!reachThreshold(writers)) {
@@ -355,9 +419,8 @@ public final class ChildIo {
     public List<@Nullable List<Extent>> extents(
             List<Voter> asked, int enough, long offset, long length, boolean firstOnly) {
         var answers = new AtomicReferenceArray<List<Extent>>(asked.size());
-        Ballot<Voter> ballot = hold(
-                asked,
-                enough,
+        Ballot<Voter> ballot = await(
+                begin(asked, enough),
                 (index, voter) -> answers.set(
                         index, ExtentLimit.run(firstOnly, () -> voter.gate().extents(offset, length))));
         List<@Nullable List<Extent>> found = new ArrayList<>();

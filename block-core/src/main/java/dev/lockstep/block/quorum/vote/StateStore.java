@@ -294,6 +294,15 @@ public final class StateStore {
         }
     }
 
+    /// Does what [#intend] does, or returns false if that needs I/O.
+    boolean intendNow(long offset, long length) {
+        BitmapImage started = bitmap;
+        return started == null
+                || (storedMarks >= ledger.marks()
+                        && offset + length <= started.diskBytes
+                        && started.intents.markNow(offset, length));
+    }
+
     /// Returns once all missed writes that the ledger has recorded so far are stored.
     public void storeMarks() throws BlockException {
         BitmapImage started = bitmap;

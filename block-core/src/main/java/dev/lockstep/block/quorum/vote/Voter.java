@@ -213,10 +213,16 @@ public final class Voter extends Participant {
 
     /// Runs a write, unless it would reach a disk that has not been checked since a reconnect.
     void change(FileCalls.Action<IOException> write) throws IOException {
+        if (hasReconnected()) {
+            throw new BlockException(Kind.GONE, this + " has reconnected");
+        }
+        onCheckedConnection(write);
+    }
+
+    /// Runs requests that fail instead of reaching a connection that has not been checked.
+    <X extends Exception> void onCheckedConnection(FileCalls.Action<X> write) throws X {
         if (remote == null) {
             write.run();
-        } else if (hasReconnected()) {
-            throw new BlockException(Kind.GONE, this + " has reconnected");
         } else {
             long checked = checkedReconnections;
             SameConnection.run(() -> reconnections() != checked, write::run);

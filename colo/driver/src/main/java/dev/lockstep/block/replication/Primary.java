@@ -4,6 +4,7 @@ import dev.lockstep.block.AbandonableCalls;
 import dev.lockstep.block.AbandonableCalls.Call;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.Pending;
 import dev.lockstep.block.Units;
 import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.Gate;
@@ -268,6 +269,21 @@ final class Primary implements Role {
         }
         try {
             calls.run(device.timeout(), request);
+        } catch (BlockException e) {
+            fail(e);
+        }
+    }
+
+    /// Awaits a request to the replica as [#forward] does.
+    ///
+    /// @param isAnswered whether the wait cannot block
+    void await(Pending started, boolean isAnswered) {
+        try {
+            if (isAnswered) {
+                started.await();
+            } else {
+                calls.await(device.timeout(), started);
+            }
         } catch (BlockException e) {
             fail(e);
         }

@@ -4,7 +4,9 @@ import dev.lockstep.block.AbandonableCalls.Call;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.Pending;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.WriteRecord;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Drainable;
 import dev.lockstep.block.graph.Gate;
@@ -153,6 +155,25 @@ public final class ReplicationDevice extends FilterDevice implements Drainable, 
         source.position(source.limit());
     }
 
+    @Override
+    public @Nullable Pending startWriteNow(WriteRecord record, long offset, ByteBuffer source) {
+        if (!(role instanceof Primary primary) || stage() != Stage.RUNNING) {
+            return null;
+        }
+        noteWrite(offset, source.remaining());
+        // The request may outlive its caller's wait.
+        ByteBuffer data =
+                ByteBuffer.allocate(source.remaining()).put(source.duplicate()).flip();
+        Pending started = child.startWriteNow(record, offset, data);
+        if (started == null) {
+            return null;
+        }
+        return () -> {
+            primary.await(started, record.isComplete());
+            primary.offerSample(offset, data.array());
+        };
+    }
+
     /// A primary ignores [WriteFlag#FAST].
     @Override
     public void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
@@ -227,6 +248,10 @@ public final class ReplicationDevice extends FilterDevice implements Drainable, 
 
     private void checkWritable(String operation, long offset, long length) throws BlockException {
         checkServed(operation, offset, length);
+        noteWrite(offset, length);
+    }
+
+    private void noteWrite(long offset, long length) {
         wasWritten = true;
         if (role instanceof Primary primary) {
             primary.dropSamples(offset, length);

@@ -9,6 +9,7 @@ import dev.lockstep.block.AbandonableCalls.Call;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.DiskModel;
+import dev.lockstep.block.Records;
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
@@ -115,8 +116,12 @@ class ReplicationHistoryTest {
         if (value == 0) {
             disks.get(block / BLOCKS).zero(offset(block), 4096, flags);
         } else {
-            disks.get(block / BLOCKS)
-                    .write(offset(block), ByteBuffer.allocate(512).putInt(0, value), flags);
+            Records.write(
+                    disks.get(block / BLOCKS),
+                    offset(block),
+                    ByteBuffer.allocate(512).putInt(0, value),
+                    flags,
+                    value);
         }
     }
 

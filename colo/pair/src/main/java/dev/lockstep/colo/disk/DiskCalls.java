@@ -1,15 +1,14 @@
 package dev.lockstep.colo.disk;
 
+import dev.lockstep.block.AbandonableCalls;
+import dev.lockstep.block.BackgroundCall;
 import dev.lockstep.block.BlockException;
-import dev.lockstep.block.DedicatedThread;
 import dev.lockstep.block.Pending;
-import dev.lockstep.block.Waiter;
+import dev.lockstep.block.WriteBatch;
+import dev.lockstep.block.WriteRecord;
 import dev.lockstep.block.file.IoCall;
 import dev.lockstep.block.file.IoPool;
 import dev.lockstep.colo.disk.IoGuard.Io;
-import dev.lockstep.unix.JobCarrier;
-import java.util.Set;
-import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Executor;
 import java.util.concurrent.Semaphore;
 import java.util.function.BiConsumer;
@@ -17,19 +16,16 @@ import org.jspecify.annotations.Nullable;
 
 /// Chooses the thread for the blocking I/O of a [WatchedDisk], so that the caller can abandon it. Thread-safe.
 ///
-/// A secondary abandons nothing, so its [DedicatedThread] does the I/O itself. So does the [JobCarrier] of a client's
-/// lone request, while that is parked. Otherwise cached writes share the thread of the [DiskWriter], and any other
-/// call has its own.
+/// A secondary abandons nothing, so its [WriteBatch] does the I/O itself. Otherwise cached writes share the thread of
+/// the [DiskWriter], and any other call has its own.
 final class DiskCalls {
     private final String name;
     private final BiConsumer<WatchedDisk.Failure, BlockException> onFailure;
-    private final Set<Waiter> waiters = ConcurrentHashMap.newKeySet();
+    private final AbandonableCalls awaited = new AbandonableCalls();
     private final DiskWriter writer = new DiskWriter();
 
     /// Limits the calls that have a platform thread.
     private final Semaphore syncThreads = new Semaphore(8);
-
-    private volatile boolean abandoned;
 
     /// @param onFailure runs on the thread that awaits a call
     DiskCalls(String name, BiConsumer<WatchedDisk.Failure, BlockException> onFailure) {
@@ -39,12 +35,12 @@ final class DiskCalls {
 
     /// Fails the calls that are awaited, and all later ones.
     void abandon() {
-        abandoned = true;
-        waiters.forEach(Waiter::wake);
+        awaited.abandon(new BlockException(
+                BlockException.Kind.GONE, "%s: this node no longer serves the disk".formatted(name)));
     }
 
     boolean isAbandoned() {
-        return abandoned;
+        return awaited.isAbandoned();
     }
 
     Call start(IoWatchdog.Operation operation, Io io) {
@@ -56,39 +52,45 @@ final class DiskCalls {
         return execute(new Call(operation, io), call -> IoPool.start(syncThreads, call));
     }
 
-    /// Starts a write that needs no sync.
-    ///
-    /// @param cached the form for the [DiskWriter]; if it returns false, `blocking` runs
-    Call startCached(IoWatchdog.Operation operation, Io blocking, IoCall<Boolean> cached) {
-        CachedWrite write = new CachedWrite(operation, blocking, cached);
-        return execute(write, _ -> writer.start(write));
-    }
-
     private Call execute(Call call, Executor ownThread) {
-        if (DedicatedThread.isCurrent()) {
+        if (WriteBatch.isCurrent()) {
             call.run();
         } else {
-            JobCarrier.startCall(call, ownThread);
+            ownThread.execute(call);
         }
         return call;
     }
 
-    private BlockException gone() {
-        return new BlockException(BlockException.Kind.GONE, "%s: this node no longer serves the disk".formatted(name));
-    }
-
-    private final class CachedWrite extends Call implements DiskWriter.Write {
+    /// A write that needs no sync. The caller starts it, or adds it to a [WriteRecord].
+    final class CachedWrite extends Call implements DiskWriter.Write, WriteRecord.Step {
         private final IoCall<Boolean> cached;
 
+        /// @param cached the form that does not block; if it returns false, `blocking` runs
         CachedWrite(IoWatchdog.Operation operation, Io blocking, IoCall<Boolean> cached) {
             super(operation, blocking);
             this.cached = cached;
         }
 
+        Call start() {
+            return execute(this, _ -> writer.start(this));
+        }
+
+        @Override
+        public boolean runNow() {
+            return runCached() && failure() == null;
+        }
+
+        @Override
+        public void runElsewhere() {
+            if (!isDone()) {
+                var _ = start();
+            }
+        }
+
         @Override
         public boolean runCached() {
             try {
-                if (abandoned || !cached.run()) {
+                if (isAbandoned() || !cached.run()) {
                     return false;
                 }
                 complete(null);
@@ -100,38 +102,21 @@ final class DiskCalls {
     }
 
     /// Blocking I/O. One thread at a time waits for it.
-    class Call implements Runnable, Pending {
+    class Call extends BackgroundCall implements Pending {
         private final IoWatchdog.Operation operation;
-        private final Io io;
-        private final Waiter waiter = new Waiter();
-        private volatile boolean done;
-
-        /// Written before `done`.
-        private @Nullable Throwable failure;
 
         Call(IoWatchdog.Operation operation, Io io) {
+            super(() -> {
+                awaited.throwIfAbandoned();
+                io.run();
+            });
             this.operation = operation;
-            this.io = io;
         }
 
         @Override
-        public void run() {
-            try {
-                if (abandoned) {
-                    throw gone();
-                }
-                io.run();
-                complete(null);
-            } catch (BlockException | RuntimeException | Error e) {
-                complete(e);
-            }
-        }
-
-        void complete(@Nullable Throwable outcome) {
+        protected void complete(@Nullable Throwable outcome) {
             operation.close();
-            failure = outcome;
-            done = true;
-            waiter.wake();
+            super.complete(outcome);
         }
 
         /// Waits for a request to the disk, and reports its failure.
@@ -147,25 +132,11 @@ final class DiskCalls {
 
         /// Waits for the I/O, and throws its failure.
         void join(boolean abandonable) throws BlockException {
-            if (!done) {
-                park(abandonable);
-            }
-            switch (failure) {
-                case null -> {}
-                case BlockException e -> throw e;
-                case RuntimeException e -> throw e;
-                default -> throw (Error) failure;
-            }
-        }
-
-        private void park(boolean abandonable) throws BlockException {
-            waiters.add(waiter);
-            boolean _ = waiter.await(() -> done || (abandoned && abandonable), Waiter.UNLIMITED);
-            waiters.remove(waiter);
-            if (!done) {
+            if (abandonable && !awaited.join(this)) {
                 operation.abandon();
-                throw gone();
+                awaited.throwIfAbandoned();
             }
+            this.<BlockException>join();
         }
     }
 }

@@ -5,7 +5,7 @@ import dev.lockstep.block.file.BatchWorker;
 import java.util.List;
 import java.util.concurrent.atomic.AtomicInteger;
 
-/// Executes the concurrent cached writes of one replica in batches, on one thread. A file's cached writes exclude each
+/// Executes the cached writes of one replica that an event loop has not, in batches on one thread. They exclude each
 /// other anyway, and a hung disk blocks only this thread. Thread-safe.
 ///
 /// A write that needs a read or a sync first gets a virtual thread, so that it delays no other write.

@@ -6,11 +6,12 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.BufferPool;
 import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.Capabilities.Support;
-import dev.lockstep.block.DedicatedThread;
 import dev.lockstep.block.DurableWrite;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.Pending;
+import dev.lockstep.block.WriteBatch;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.WriteRecord;
 import dev.lockstep.block.checksum.BadBlock;
 import dev.lockstep.block.file.Flusher;
 import dev.lockstep.block.file.PageCache;
@@ -31,8 +32,8 @@ import org.jspecify.annotations.Nullable;
 /// Reports the failures of a node's storage, including I/O that does not complete in time.
 ///
 /// A blocking request runs apart from its caller ([DiskCalls]), so that the caller can abandon it after the primary
-/// role has moved and can repeat it on the new primary. A write to the page cache may block too, and an event loop
-/// cannot abandon it. While the node has a successor, the fast path therefore declines every write.
+/// role has moved and can repeat it on the new primary. A write to the page cache may block too, and the caller of
+/// `writeNow` cannot abandon it. While the node has a successor, an event loop therefore writes only with a record.
 public final class WatchedDisk {
     /// The most bytes that a test of the disk reads and writes back.
     private static final int TEST_BYTES = 64 << 10;
@@ -77,8 +78,8 @@ public final class WatchedDisk {
         this.mayBeFull = mayBeFull;
     }
 
-    /// Protects the other volumes of a host: writes stay off the shared event loops, where one that hangs would stop
-    /// them, and large writes are written back early.
+    /// Protects the other volumes of a host: a secondary's writes stay off the shared event loops, and large writes are
+    /// written back early.
     public void shareHost(Runnable startWriteback) {
         sharesEventLoops = true;
         writeback = new EarlyWriteback(startWriteback);
@@ -269,35 +270,59 @@ public final class WatchedDisk {
 
         @Override
         public Pending startWrite(long offset, ByteBuffer source, Set<WriteFlag> flags) {
-            // An abandoned write must not store a buffer that its caller has reused, perhaps for another volume.
-            boolean copies = isAbandonable && !DedicatedThread.isCurrent();
-            ByteBuffer data = copies
-                    ? BUFFERS.take(source.remaining()).put(source.duplicate()).flip()
-                    : source.duplicate();
-            Failure range = new Failure(offset, data.remaining(), true);
-            boolean isDurable = flags.contains(WriteFlag.FUA);
-            Runnable written = () -> {
+            Write write = new Write(offset, source);
+            return flags.contains(WriteFlag.FUA)
+                    ? startSyncing(write.range, () -> write.runBlocking(true))
+                    : write.asCall().start();
+        }
+
+        @Override
+        public Pending startWriteNow(WriteRecord record, long offset, ByteBuffer source) {
+            DiskCalls.CachedWrite call = new Write(offset, source).asCall();
+            record.addWrite(call);
+            return call;
+        }
+
+        /// One write. If it can be abandoned, it copies the buffer, which its caller may reuse for another volume.
+        private final class Write {
+            private final boolean copies = isAbandonable && !WriteBatch.isCurrent();
+            private final Failure range;
+            private final ByteBuffer data;
+
+            Write(long offset, ByteBuffer source) {
+                range = new Failure(offset, source.remaining(), true);
+                data = copies
+                        ? BUFFERS.take(source.remaining())
+                                .put(source.duplicate())
+                                .flip()
+                        : source.duplicate();
+            }
+
+            DiskCalls.CachedWrite asCall() {
+                return calls.new CachedWrite(watchdog.begin(name, range), () -> runBlocking(false), this::runCached);
+            }
+
+            void runBlocking(boolean isDurable) throws BlockException {
+                child.write(range.offset(), data, WriteFlag.NONE);
+                end(isDurable);
+            }
+
+            private boolean runCached() throws BlockException {
+                boolean isCached = WriteBatch.writeCached(child, range.offset(), data);
+                if (isCached) {
+                    end(false);
+                }
+                return isCached;
+            }
+
+            private void end(boolean isDurable) {
                 if (copies) {
                     BUFFERS.release(data);
                 }
                 if (!isDurable) {
                     wroteCached(range);
                 }
-            };
-            Io blocking = () -> {
-                child.write(offset, data, WriteFlag.NONE);
-                written.run();
-            };
-            if (isDurable) {
-                return startSyncing(range, blocking);
             }
-            return calls.startCached(watchdog.begin(name, range), blocking, () -> {
-                boolean isCached = DedicatedThread.writeCached(child, offset, data);
-                if (isCached) {
-                    written.run();
-                }
-                return isCached;
-            });
         }
 
         private void wroteCached(Failure range) {
@@ -373,7 +398,7 @@ public final class WatchedDisk {
 
         @Override
         public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
-            if (hasSuccessor || calls.isAbandoned() || (sharesEventLoops && !DedicatedThread.isCurrent())) {
+            if (hasSuccessor || calls.isAbandoned() || (sharesEventLoops && !WriteBatch.isCurrent())) {
                 return false;
             }
             Failure range = new Failure(offset, source.remaining(), true);

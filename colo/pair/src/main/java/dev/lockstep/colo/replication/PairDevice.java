@@ -10,6 +10,7 @@ import dev.lockstep.block.Extent;
 import dev.lockstep.block.Pending;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.WriteRecord;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.checksum.BadBlock;
 import dev.lockstep.block.file.Flusher;
@@ -28,6 +29,7 @@ import dev.lockstep.colo.tracking.Tracking;
 import java.nio.ByteBuffer;
 import java.util.List;
 import java.util.Set;
+import org.jspecify.annotations.Nullable;
 
 /// A local disk and its replicas on any number of peers, as one device. Thread-safe.
 ///
@@ -169,8 +171,14 @@ public final class PairDevice implements BlockDevice, Abortable, Tracking.Flushe
             return;
         }
         noteGuestRequest();
+        change(offset, source, flags).run();
+        source.position(source.limit());
+        writeThrottle.pause();
+    }
+
+    private Change change(long offset, ByteBuffer source, Set<WriteFlag> flags) {
         int length = source.remaining();
-        change(offset, length, flags, _ -> {
+        return new Change(offset, length, flags, _ -> {
             ReplicatedRequest request = writeRequest(offset, source.duplicate(), flags);
             if (!outOfSync.tracking().rules().marksOnSecondary()) {
                 outOfSync.begin(offset, length);
@@ -181,8 +189,6 @@ public final class PairDevice implements BlockDevice, Abortable, Tracking.Flushe
                             () -> startLocalWrite(offset, source, flags).await())
                     : request.startTogether(peers(), () -> startLocalWrite(offset, source, flags));
         });
-        source.position(source.limit());
-        writeThrottle.pause();
     }
 
     static ReplicatedRequest writeRequest(long offset, ByteBuffer data, Set<WriteFlag> flags) {
@@ -190,29 +196,37 @@ public final class PairDevice implements BlockDevice, Abortable, Tracking.Flushe
                 Operation.WRITE, offset, data.remaining(), peer -> peer.startWrite(offset, data.duplicate(), flags));
     }
 
-    /// Succeeds only if there is no peer.
+    /// Declines unless exactly the attached peers are needed, and the range is free and marked.
     @Override
-    public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
-        if (!mayWriteNow()) {
-            return false;
-        }
+    public @Nullable Pending startWriteNow(WriteRecord record, long offset, ByteBuffer source) {
         int length = source.remaining();
-        try (var first = unacknowledged.tryExclusive(offset, length);
-                var second = inFlight.tryExclusive(offset, length)) {
-            if (first == null || second == null || !mayWriteNow() || !outOfSync.beginNow(offset, length)) {
-                return false;
-            }
-            try {
-                return local.writeNow(offset, source);
-            } finally {
-                outOfSync.add(offset, length);
-            }
+        boolean isHealthy = !diskFailed && !writeThrottle.isActive() && !localCopy.hasEdges(offset, length);
+        RangeLock.Hold first = isHealthy ? unacknowledged.tryExclusive(offset, length) : null;
+        if (first == null) {
+            return null;
         }
+        return first.keepFor(() -> {
+            RangeLock.Hold second = inFlight.tryExclusive(offset, length);
+            return second == null ? null : second.keepFor(() -> startLocked(record, offset, source, second));
+        });
     }
 
-    private boolean mayWriteNow() {
-        Policy now = ackPolicy.policy();
-        return now.peers().isEmpty() && now.isSteady() && !writeThrottle.isActive() && !diskFailed;
+    private @Nullable Pending startLocked(WriteRecord record, long offset, ByteBuffer source, RangeLock.Hold second) {
+        Change change = change(offset, source, WriteFlag.NONE);
+        Policy policy = change.beginAttempt();
+        if (!policy.isSteady() || !outOfSync.beginNow(offset, source.remaining())) {
+            return null;
+        }
+        noteGuestRequest();
+        ReplicatedRequest request = writeRequest(offset, source, WriteFlag.NONE);
+        request.startNow(
+                record, source, policy.peers(), () -> local.startWriteNow(record, offset, source), writesPeerFirst);
+        return () -> change.complete(() -> {
+            try (second) {
+                return change.track(request.finish(
+                        () -> startLocalWrite(offset, source, WriteFlag.NONE).await()));
+            }
+        });
     }
 
     /// Whether writes wait, as they do while too few members are in sync.
@@ -226,7 +240,7 @@ public final class PairDevice implements BlockDevice, Abortable, Tracking.Flushe
             checkFastZero(offset, length);
         }
         Set<WriteFlag> unconditional = WriteFlag.without(flags, WriteFlag.FAST);
-        change(offset, length, flags, isRepeated -> {
+        Sender sender = isRepeated -> {
             ReplicatedRequest request = new ReplicatedRequest(
                     Operation.WRITE, offset, length, peer -> peer.startZero(offset, length, unconditional));
             outOfSync.begin(offset, length);
@@ -240,47 +254,90 @@ public final class PairDevice implements BlockDevice, Abortable, Tracking.Flushe
             return asked.contains(WriteFlag.FAST)
                     ? request.runInTurn(peers(), onLocal)
                     : request.runTogether(peers(), onLocal);
-        });
+        };
+        new Change(offset, length, flags, sender).run();
     }
 
     /// Runs a write on all disks, and returns when they have finished it.
-    private interface Change {
+    private interface Sender {
         ReplicatedRequest run(boolean isRepeated) throws BlockException;
     }
 
-    /// Runs a write under both locks, and returns when it may be acknowledged.
-    private void change(long offset, long length, Set<WriteFlag> flags, Change change) throws BlockException {
-        ackPolicy.awaitNoHold();
-        long repairs = localCopy.repairCount();
-        boolean isRepeated = false;
-        try (var _ = unacknowledged.exclusive(offset, length)) {
-            Policy sentUnder;
-            do {
-                ReplicatedRequest request;
-                awaitingPeers(() -> localCopy.checkEdges(offset, length));
-                try (var _ = inFlight.exclusive(offset, length)) {
-                    sentUnder = ackPolicy.policy();
-                    repairs = localCopy.repairCount();
-                    request = change.run(isRepeated);
-                    track(request, offset, length, flags);
-                }
-                acknowledge(request);
-                isRepeated = true;
-                // Without a change of the policy, every peer that a repair may read has completed the write.
-            } while (ackPolicy.hasChangedSince(sentUnder) && hasRepairedSince(repairs, offset, length));
-        } catch (BlockException e) {
-            if (isRepeated || (e.kind() == Kind.TIMEOUT && localCopy.repairCount() != repairs)) {
-                // A peer may have received the write after a repair had undone it on the local disk.
-                OutOfSyncTracker.add(outOfSync.differing, offset, length);
-            }
-            throw e;
-        }
+    /// Returns when the disks have finished one attempt of a write, and that has released the second lock.
+    private interface Attempt {
+        ReplicatedRequest finish() throws BlockException;
     }
 
-    /// Waits for a repair that has read the range, and may not be counted yet.
-    private boolean hasRepairedSince(long count, long offset, long length) {
-        inFlight.exclusive(offset, length).close();
-        return localCopy.repairCount() != count;
+    /// A write or a zero request, until it may be acknowledged. One thread at a time uses it.
+    private final class Change {
+        private final long offset;
+        private final long length;
+        private final Set<WriteFlag> flags;
+        private final Sender sender;
+
+        /// The policy and the count of repairs when the last attempt began.
+        private Policy sentUnder = ackPolicy.policy();
+
+        private long repairs = localCopy.repairCount();
+        private boolean isRepeated;
+
+        Change(long offset, long length, Set<WriteFlag> flags, Sender sender) {
+            this.offset = offset;
+            this.length = length;
+            this.flags = flags;
+            this.sender = sender;
+        }
+
+        void run() throws BlockException {
+            ackPolicy.awaitNoHold();
+            try (var _ = unacknowledged.exclusive(offset, length)) {
+                complete(this::attempt);
+            }
+        }
+
+        private ReplicatedRequest attempt() throws BlockException {
+            awaitingPeers(() -> localCopy.checkEdges(offset, length));
+            try (var _ = inFlight.exclusive(offset, length)) {
+                Policy _ = beginAttempt();
+                return track(sender.run(isRepeated));
+            }
+        }
+
+        /// The caller holds both locks.
+        Policy beginAttempt() {
+            sentUnder = ackPolicy.policy();
+            repairs = localCopy.repairCount();
+            return sentUnder;
+        }
+
+        ReplicatedRequest track(ReplicatedRequest request) throws BlockException {
+            PairDevice.this.track(request, offset, length, flags);
+            return request;
+        }
+
+        /// Returns when the write may be acknowledged. The caller holds the first lock.
+        void complete(Attempt first) throws BlockException {
+            try {
+                acknowledge(first.finish());
+                isRepeated = true;
+                // Without a change of the policy, every peer that a repair may read has completed the write.
+                while (ackPolicy.hasChangedSince(sentUnder) && wasRepaired()) {
+                    acknowledge(attempt());
+                }
+            } catch (BlockException e) {
+                if (isRepeated || (e.kind() == Kind.TIMEOUT && localCopy.repairCount() != repairs)) {
+                    // A peer may have received the write after a repair had undone it on the local disk.
+                    OutOfSyncTracker.add(outOfSync.differing, offset, length);
+                }
+                throw e;
+            }
+        }
+
+        /// Waits for a repair that has read the range, and may not be counted yet.
+        private boolean wasRepaired() {
+            inFlight.exclusive(offset, length).close();
+            return localCopy.repairCount() != repairs;
+        }
     }
 
     @Override

@@ -3,14 +3,17 @@ package dev.lockstep.colo.replication;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Pending;
+import dev.lockstep.block.WriteRecord;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.quorum.QuorumEvent.Operation;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.tracking.AttachedPeer;
 import dev.lockstep.colo.tracking.PairListener;
+import java.nio.ByteBuffer;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.function.Predicate;
+import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
 /// One request on several disks: started on every peer, run locally, then awaited on the peers. Failures are
@@ -77,7 +80,7 @@ public final class ReplicatedRequest {
 
     /// Runs the request on all disks concurrently, and returns when all have finished.
     ReplicatedRequest runTogether(List<AttachedPeer> peers, OnLocal onLocal) {
-        begin(peers);
+        begin(peers, onPeer);
         try {
             tryLocal(onLocal);
         } finally {
@@ -89,15 +92,56 @@ public final class ReplicatedRequest {
     /// Starts the request on all disks, and returns when all have finished. The peers are slower and are awaited
     /// first, so the local disk seldom costs another wake-up.
     ReplicatedRequest startTogether(List<AttachedPeer> peers, BeginOnLocal onLocal) {
-        begin(peers);
+        begin(peers, onPeer);
         try {
             tryLocal(() -> localPending = onLocal.begin());
         } finally {
             awaitPeers();
         }
-        if (localPending != null) {
-            tryLocal(localPending::await);
+        return awaitLocal(() -> {});
+    }
+
+    /// Starts a write as a record, without blocking. [#finish] must follow.
+    ///
+    /// @param onLocal starts the local write, or returns null if that needs a thread
+    /// @param isPeersFirst whether the local write begins only when the peers have completed theirs
+    void startNow(
+            WriteRecord record,
+            ByteBuffer data,
+            List<AttachedPeer> peers,
+            Supplier<@Nullable Pending> onLocal,
+            boolean isPeersFirst) {
+        begin(peers, peer -> {
+            Pending started = peer.startWriteNow(record, offset, data);
+            if (started != null) {
+                return started;
+            }
+            record.block();
+            return () -> onPeer.begin(peer).await();
+        });
+        Runnable startLocal = () -> {
+            localPending = onLocal.get();
+            if (localPending == null) {
+                record.block();
+            }
+        };
+        if (isPeersFirst) {
+            record.afterReplies(startLocal);
+        } else {
+            startLocal.run();
         }
+    }
+
+    /// Returns when all disks have finished the write of [#startNow].
+    ///
+    /// @param onLocal does the local write, unless that has been started
+    ReplicatedRequest finish(OnLocal onLocal) {
+        awaitPeers();
+        return awaitLocal(onLocal);
+    }
+
+    private ReplicatedRequest awaitLocal(OnLocal unlessStarted) {
+        tryLocal(localPending == null ? unlessStarted : localPending::await);
         return this;
     }
 
@@ -115,7 +159,7 @@ public final class ReplicatedRequest {
 
     /// Runs the request on peers that have not had it yet, and returns when they have finished.
     ReplicatedRequest runOn(List<AttachedPeer> peers) {
-        begin(peers);
+        begin(peers, onPeer);
         awaitPeers();
         return this;
     }
@@ -195,13 +239,13 @@ public final class ReplicatedRequest {
         }
     }
 
-    private void begin(List<AttachedPeer> peers) {
+    private void begin(List<AttachedPeer> peers, BeginOnPeer start) {
         for (AttachedPeer peer : peers) {
             Part part = new Part(peer);
             parts.add(part);
             peersHadRecentWrites &= peer.hasRecentWrites;
             try {
-                part.pending = onPeer.begin(peer.gate);
+                part.pending = start.begin(peer.gate);
             } catch (BlockException e) {
                 failed(part, e);
             }

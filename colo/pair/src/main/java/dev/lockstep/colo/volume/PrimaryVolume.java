@@ -4,7 +4,9 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.Pending;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.WriteRecord;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.colo.actor.Actor;
@@ -356,16 +358,10 @@ public final class PrimaryVolume implements Route, AutoCloseable {
             change(flags, () -> child.write(offset, source, flags));
         }
 
-        /// An event loop cannot wait for a role change, so a failure is left to the blocking call.
         @Override
-        public boolean writeNow(long offset, ByteBuffer source) {
-            int position = source.position();
-            try {
-                return child.writeNow(offset, source);
-            } catch (BlockException _) {
-                source.position(position);
-                return false;
-            }
+        public @Nullable Pending startWriteNow(WriteRecord record, long offset, ByteBuffer source) {
+            Pending started = child.startWriteNow(record, offset, source);
+            return started == null ? null : () -> run(started::await);
         }
 
         @Override
@@ -442,13 +438,9 @@ public final class PrimaryVolume implements Route, AutoCloseable {
         }
 
         @Override
-        public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
-            boolean written = writable && child.writeNow(offset, source);
-            if (written) {
-                forwardedWrites.setOpaque(true);
-                requireGeneration(generation);
-            }
-            return written;
+        public @Nullable Pending startWriteNow(WriteRecord record, long offset, ByteBuffer source) {
+            Pending started = writable ? child.startWriteNow(record, offset, source) : null;
+            return started == null ? null : () -> change(started::await);
         }
 
         @Override

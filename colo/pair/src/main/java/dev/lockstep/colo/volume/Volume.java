@@ -3,6 +3,7 @@ package dev.lockstep.colo.volume;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.Pending;
 import dev.lockstep.block.filter.throttle.Limits;
 import dev.lockstep.block.filter.throttle.ThrottleGroup;
 import dev.lockstep.colo.machine.Identity;
@@ -444,23 +445,43 @@ public final class Volume implements AutoCloseable {
             device = write ? client.writer(route) : route.reader(client.disk());
             return request.run(device, current.number());
         } catch (BlockException e) {
-            // A primary on this host holds a request only for a limited time, while it lacks replicas or its lease.
-            if (supervision.isActive() && route.isLocal() && e.kind() == Kind.TIMEOUT) {
-                pause(() -> !isCurrent(route), RETRY_NANOS);
-                return false;
-            }
-            if (device == null
-                    ? e.kind() == Kind.DENIED || e.kind() == Kind.READ_ONLY
-                    : route.confirmsFailure(device, e)) {
-                throw e;
-            }
-            if (write && device != null) {
-                client.dropWriter(device);
-            }
-            LOG.debug("{}: a request is sent again: {}", client.description(), e.getMessage());
-            pause(() -> !isCurrent(route), RETRY_NANOS);
+            prepareRetry(client, route, write, device, e);
             return false;
         }
+    }
+
+    /// Awaits a write that has been started on a route's device, and returns false if it must be sent again.
+    boolean await(VolumeClient client, Binding used, BlockDevice device, Pending write) throws BlockException {
+        try {
+            write.await();
+            return true;
+        } catch (BlockException e) {
+            prepareRetry(client, used.route(), true, device, e);
+            return false;
+        }
+    }
+
+    /// Throws an error if it is the primary's answer, and otherwise pauses before the request is sent again.
+    ///
+    /// @param device null if the route has not provided one
+    private void prepareRetry(
+            VolumeClient client, Route route, boolean write, @Nullable BlockDevice device, BlockException error)
+            throws BlockException {
+        // A primary on this host holds a request only for a limited time, while it lacks replicas or its lease.
+        if (supervision.isActive() && route.isLocal() && error.kind() == Kind.TIMEOUT) {
+            pause(() -> !isCurrent(route), RETRY_NANOS);
+            return;
+        }
+        if (device == null
+                ? error.kind() == Kind.DENIED || error.kind() == Kind.READ_ONLY
+                : route.confirmsFailure(device, error)) {
+            throw error;
+        }
+        if (write && device != null) {
+            client.dropWriter(device);
+        }
+        LOG.debug("{}: a request is sent again: {}", client.description(), error.getMessage());
+        pause(() -> !isCurrent(route), RETRY_NANOS);
     }
 
     private void pause(BooleanSupplier until, long nanos) {

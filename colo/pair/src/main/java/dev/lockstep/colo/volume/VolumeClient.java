@@ -6,8 +6,10 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.Capabilities.Support;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.Pending;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.WriteRecord;
 import dev.lockstep.nbd.client.UnflushedWrites;
 import dev.lockstep.nbd.client.UnflushedWrites.Write;
 import java.nio.ByteBuffer;
@@ -277,30 +279,40 @@ final class VolumeClient implements BlockDevice {
     }
 
     @Override
-    public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
+    public @Nullable Pending startWriteNow(WriteRecord record, long offset, ByteBuffer source) {
         Volume.Binding local = inlineBinding();
         ClientGroup member = hasWritten ? group.get() : null;
         BlockDevice device = local == null || member == null ? null : member.openWriter(local.route(), disk);
-        if (local == null
-                || device == null
-                || commits.expectsFlush()
-                || !volume.throttle().admitsNow(true)) {
-            return false;
+        if (local == null || device == null) {
+            return null;
         }
-        try (RangeLock.Hold hold = writeOrder.tryExclusive(offset, source.remaining())) {
-            if (hold == null || !device.writeNow(offset, source.duplicate())) {
-                return false;
-            }
-            // The checksums are computed afterwards, because a write that would block computes them itself.
-            Write write = new Write(offset, source.remaining(), source, false);
-            if (!unflushed.complete(write, unflushed.begin(write), local.number())) {
-                return false;
-            }
-            boolean _ = commits.beginWrite();
-            volume.throttle().charge(true, source.remaining());
-            source.position(source.limit());
-            return true;
+        boolean isOrdinary = !commits.expectsFlush() && volume.throttle().admitsNow(true);
+        RangeLock.Hold hold = isOrdinary ? writeOrder.tryExclusive(offset, source.remaining()) : null;
+        return hold == null ? null : hold.keepFor(() -> startOn(local, device, record, offset, source));
+    }
+
+    private @Nullable Pending startOn(
+            Volume.Binding local, BlockDevice device, WriteRecord record, long offset, ByteBuffer source) {
+        Pending started = device.startWriteNow(record, offset, source);
+        if (started == null) {
+            return null;
         }
+        boolean _ = commits.beginWrite();
+        volume.throttle().charge(true, source.remaining());
+        Write write = new Write(offset, source.remaining(), source, false);
+        int[] checksums = unflushed.begin(write);
+        Volume.Request again = request(write, it -> it.write(offset, source.duplicate(), WriteFlag.NONE));
+        return () -> {
+            try {
+                if (volume.await(this, local, device, started)
+                        && unflushed.complete(write, checksums, local.number())) {
+                    return;
+                }
+                volume.execute(this, true, again);
+            } catch (BlockException e) {
+                repeat(true, again, e);
+            }
+        };
     }
 
     @Override
@@ -321,13 +333,13 @@ final class VolumeClient implements BlockDevice {
         try {
             volume.execute(this, write, request);
         } catch (BlockException e) {
-            commits.reset();
             repeat(write, request, e);
         }
     }
 
     /// Repeats a failed request for as long as the volume's [FailureHold] applies to it.
     private void repeat(boolean write, Volume.Request request, BlockException first) throws BlockException {
+        commits.reset();
         FailureHold hold = volume.failureHold;
         BlockException last = first;
         try {
@@ -361,15 +373,19 @@ final class VolumeClient implements BlockDevice {
             if (isForwarded && !unflushed.hasRoomFor(write)) {
                 flushWrites();
             }
-            execute(true, (device, route) -> {
-                int[] checksums = unflushed.begin(write);
-                sender.send(device);
-                return unflushed.complete(write, checksums, route);
-            });
+            execute(true, request(write, sender));
             if (isForwarded && unflushed.hasUnverifiableWrites()) {
                 flushWrites();
             }
         }
+    }
+
+    private Volume.Request request(Write write, Sender sender) {
+        return (device, route) -> {
+            int[] checksums = unflushed.begin(write);
+            sender.send(device);
+            return unflushed.complete(write, checksums, route);
+        };
     }
 
     /// Flushes the unflushed writes, if there are any. The client has not asked, so its [CommitPattern] is unchanged.

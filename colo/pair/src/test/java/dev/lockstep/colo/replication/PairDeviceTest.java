@@ -9,7 +9,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
-import dev.lockstep.block.DecliningDevice;
+import dev.lockstep.block.Records;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
@@ -91,7 +91,7 @@ class PairDeviceTest {
                 case 2 -> guest.flush();
                 case 3 -> guest.write(offset, bytes(length, random.nextInt()), WriteFlag.DURABLE);
                 case 4 -> guest.zero(offset, length, java.util.Set.of(WriteFlag.FAST));
-                default -> guest.write(offset, bytes(length, random.nextInt()), WriteFlag.NONE);
+                default -> Records.write(guest, offset, bytes(length, random.nextInt()), WriteFlag.NONE, i);
             }
         }
     }
@@ -172,8 +172,7 @@ class PairDeviceTest {
         FaultDevice slow = new FaultDevice(new Gate(far));
         Peers.attachInSync(pair, slow);
         FaultDevice.Rule hold = slow.add(Fault.hold());
-        assertFalse(pair.writeNow(0, bytes(512, 1)));
-        Request write = new Request(() -> guest.write(0, bytes(512, 1), WriteFlag.NONE));
+        Request write = new Request(() -> Records.write(guest, 0, bytes(512, 1), WriteFlag.NONE, 1));
         await().until(() -> hold.hits() == 1);
         Request read = waitingRead(1);
 
@@ -364,13 +363,13 @@ class PairDeviceTest {
     }
 
     @Test
-    void a_resync_copies_a_declined_write_that_was_not_repeated() throws BlockException {
-        PairDevice primary = Peers.device(new DecliningDevice(near), notifications);
+    void a_resync_copies_a_record_that_was_written_without_a_peer() throws BlockException {
+        PairDevice primary = Peers.device(near, notifications);
         fullResync(primary, Peers.attach(primary, far)).run();
         Peers.detachAll(primary);
         primary.permit(Acknowledgement.LOCAL_ONLY);
         assertEquals(0, primary.outOfSync().bytes());
-        assertFalse(primary.writeNow(0, bytes(512, 7)));
+        Records.write(primary, 0, bytes(512, 7), WriteFlag.NONE, 1);
         new ResyncTask(primary, Peers.attach(primary, far), Optional.empty()).run();
         assertEquals(7, far.bytes()[0]);
     }

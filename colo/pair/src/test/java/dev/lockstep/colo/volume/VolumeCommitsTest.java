@@ -7,9 +7,12 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Pending;
+import dev.lockstep.block.Records;
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.WriteRecord;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.filter.fault.CrashDevice;
 import dev.lockstep.block.graph.Gate;
@@ -78,9 +81,8 @@ class VolumeCommitsTest {
         }
 
         @Override
-        public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
-            write(offset, source, WriteFlag.NONE);
-            return true;
+        public Pending startWriteNow(WriteRecord record, long offset, ByteBuffer source) {
+            return () -> write(offset, source.duplicate(), WriteFlag.NONE);
         }
 
         @Override
@@ -155,9 +157,7 @@ class VolumeCommitsTest {
 
     private void write(VolumeClient client, long block) throws BlockException {
         ByteBuffer bytes = ByteBuffer.allocate(BLOCK_BYTES).putInt(0, ++value);
-        if (random.nextBoolean() || !client.writeNow(block * BLOCK_BYTES, bytes)) {
-            client.write(block * BLOCK_BYTES, bytes, WriteFlag.NONE);
-        }
+        Records.write(client, block * BLOCK_BYTES, bytes, WriteFlag.NONE, random.nextInt(4));
     }
 
     private void flush(VolumeClient client) throws BlockException {

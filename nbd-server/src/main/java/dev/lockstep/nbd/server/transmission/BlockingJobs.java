@@ -18,7 +18,4 @@ public interface BlockingJobs {
     /// @param work must neither allocate nor release Netty's buffers, whose caches belong to the loop
     /// @return false if no thread is available
     boolean offer(Runnable work, Runnable then);
-
-    /// Runs a client's request as [#offer] does. See [dev.lockstep.unix.LoopThreads#offerRequest].
-    boolean offerRequest(Runnable work, Runnable then);
 }

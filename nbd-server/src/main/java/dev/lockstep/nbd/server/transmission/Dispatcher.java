@@ -1,6 +1,5 @@
 package dev.lockstep.nbd.server.transmission;
 
-import dev.lockstep.block.DedicatedThread;
 import dev.lockstep.block.WriteBatch;
 import dev.lockstep.nbd.NbdProtocol;
 import io.netty.channel.EventLoop;
@@ -8,12 +7,14 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.function.Consumer;
 import java.util.function.Predicate;
+import org.jspecify.annotations.Nullable;
 
 /// Chooses the thread for each blocking request of one connection. Confined to the connection's event loop.
 ///
-/// The writes of a tick form one batch, and so do its flushes. A batch runs as one of the [BlockingJobs] on a thread of
-/// the loop, or else its requests start together on virtual threads. Every other request gets a virtual thread at once.
-/// A connection has at most two jobs, so a hung disk holds few threads, and a write does not wait for a flush.
+/// The writes of a tick form one batch, and so do its flushes. A client's writes first go to [RecordedWrites]. What
+/// remains of a batch runs as one of the [BlockingJobs] on a thread of the loop, or else its requests start together on
+/// virtual threads. Every other request gets a virtual thread at once. Writes and flushes have one job each, so a hung
+/// disk holds few threads, and a write does not wait for a flush.
 final class Dispatcher {
     private final EventLoop loop;
     private final Closing closing;
@@ -21,7 +22,9 @@ final class Dispatcher {
     private final Lane writes = new Lane(this::startWrites);
     private final Lane syncs = new Lane(this::startSyncs);
 
-    /// Whether the jobs run as a [DedicatedThread].
+    private @Nullable RecordedWrites recorded;
+
+    /// Whether the jobs run as a [WriteBatch].
     boolean isReplica;
 
     /// @param answer sends the replies to the requests that a job has completed
@@ -48,6 +51,15 @@ final class Dispatcher {
         if (isReplica) {
             return startJob(batch, () -> writeCached(batch), writes::startBatch);
         }
+        if (recorded == null) {
+            recorded = new RecordedWrites(loop, answer, this::startBlocked);
+        }
+        recorded.start(batch);
+        return false;
+    }
+
+    /// Starts the writes that need a thread.
+    private void startBlocked(List<Request> batch) {
         if (closing.inFlight() == 1) {
             // The next writes do not wait for this job.
             boolean _ = startJob(batch, batch.getFirst()::executeCatching, () -> {});
@@ -55,7 +67,6 @@ final class Dispatcher {
             LoopBuffers.current().countPassedOn(batch.size());
             startTogether(batch);
         }
-        return false;
     }
 
     private boolean startSyncs(List<Request> batch) {
@@ -75,8 +86,7 @@ final class Dispatcher {
                 LoopBuffers.current().countRequest();
             }
         };
-        BlockingJobs jobs = (BlockingJobs) loop;
-        boolean isJob = isReplica ? jobs.offer(() -> DedicatedThread.run(work), then) : jobs.offerRequest(work, then);
+        boolean isJob = ((BlockingJobs) loop).offer(isReplica ? () -> WriteBatch.run(work) : work, then);
         if (!isJob) {
             startTogether(batch);
         }

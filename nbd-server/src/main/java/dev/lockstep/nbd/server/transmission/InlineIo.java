@@ -52,6 +52,10 @@ final class InlineIo {
     private final ZeroCopyReads zeroCopy;
     private final PayloadPipe payload;
     private int bytesOfTurn;
+
+    /// Whether the client is a primary. Polling or a nap after its writes would delay it more than a wake-up does.
+    boolean isReplica;
+
     private int largeWritesSkipped;
 
     InlineIo(
@@ -256,7 +260,9 @@ final class InlineIo {
         header.offset += length;
         header.length -= length;
         bytesOfTurn += length;
-        loop.countRequest();
+        if (!isReplica) {
+            loop.countRequest();
+        }
         if (header.length == 0) {
             outbox.tally.doneInline(header);
         }

@@ -59,6 +59,7 @@ public final class LoopBuffers {
     };
 
     final FairScheduler scheduler = new FairScheduler();
+    final LoopStalls stalls = new LoopStalls();
 
     /// The calls that hang.
     final Map<Gate, LateCall> lateCalls = new HashMap<>();

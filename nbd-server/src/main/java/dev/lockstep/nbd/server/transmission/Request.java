@@ -17,9 +17,11 @@ import static dev.lockstep.nbd.NbdProtocol.CMD_WRITE_ZEROES;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Budgets;
-import dev.lockstep.block.DedicatedThread;
+import dev.lockstep.block.Pending;
 import dev.lockstep.block.QuotaExceeded;
+import dev.lockstep.block.WriteBatch;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.WriteRecord;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.nbd.ContextSelection.Selected;
 import dev.lockstep.nbd.NbdErrors;
@@ -118,6 +120,12 @@ final class Request implements Runnable {
     /// Whether a part of the payload is neither written nor in the buffer.
     private boolean isIncomplete;
 
+    /// The parts of a write that [#startNow] has tried to start, and that write unless the device has declined it.
+    private @Nullable WriteRecord record;
+
+    private @Nullable Pending started;
+    private boolean isExecuted;
+
     /// The next in the stack of finished requests; see [CompletedRequests].
     @Nullable
     Request next;
@@ -207,6 +215,10 @@ final class Request implements Runnable {
 
     /// Executes the request and records its outcome, without notifying the owner.
     void executeCatching() {
+        if (isExecuted) {
+            return;
+        }
+        isExecuted = true;
         try {
             if (verdict == null) {
                 execute();
@@ -219,11 +231,43 @@ final class Request implements Runnable {
         }
     }
 
+    /// Starts a write without flags as a record, unless the device declines it. [#executeCatching] must follow.
+    void startNow(ByteBuffer data) {
+        record = new WriteRecord();
+        try {
+            started = isIncomplete ? null : gate.startWriteNow(record, at, data);
+        } catch (RuntimeException | Error e) {
+            started = () -> {
+                throw e;
+            };
+            record.block();
+        }
+        if (started == null) {
+            record.block();
+        }
+    }
+
+    /// Returns the record of a write after [#startNow].
+    WriteRecord record() {
+        return Objects.requireNonNull(record);
+    }
+
+    private void write() throws BlockException {
+        if (started == null) {
+            gate.write(at, payload().nioBuffer(), fuaOnly());
+            return;
+        }
+        if (!record().isComplete()) {
+            record().leave();
+        }
+        started.await();
+    }
+
     /// Executes a write and records its outcome, or returns false if the disk cannot cache it. A write with FUA
     /// succeeds only in [#flushTogether].
     boolean writeCached() {
         try {
-            if (isIncomplete || !DedicatedThread.writeCached(gate, at, payload().nioBuffer())) {
+            if (isIncomplete || !WriteBatch.writeCached(gate, at, payload().nioBuffer())) {
                 return false;
             }
             awaitsFlush = isFua();
@@ -337,7 +381,7 @@ final class Request implements Runnable {
         }
         switch (type) {
             case CMD_READ -> read(payload());
-            case CMD_WRITE -> gate.write(at, payload().nioBuffer(), fuaOnly());
+            case CMD_WRITE -> write();
             case CMD_FLUSH -> gate.flush();
             case CMD_TRIM -> trim();
             case CMD_CACHE -> {

@@ -102,6 +102,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
     /// Executes writes and flushes as [dev.lockstep.nbd.Exports#isReplica] describes.
     public void serveReplica() {
         slowPath.dispatcher.isReplica = true;
+        inline.isReplica = true;
     }
 
     /// Accepts the [SiteCommand]s.

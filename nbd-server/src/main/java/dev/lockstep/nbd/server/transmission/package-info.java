@@ -7,8 +7,9 @@
 /// allocation. A large read is answered in several chunks if the client supports them, and a large write is
 /// executed in pieces as it arrives (`InlineIo`). For a file this can be zero-copy (`ZeroCopyReads`,
 /// `PayloadPipe`).
-/// 4. **Slow path.** Everything else becomes a `Request`, which runs as blocking code on its own virtual thread.
-/// Completed requests are pushed onto a lock-free stack, and the loop is woken once for all of them (`SlowPath`).
+/// 4. **Slow path.** Everything else becomes a `Request`. A small write to several copies stays on the loop as a record
+///    (`RecordedWrites`), and the rest runs as blocking code on another thread (`Dispatcher`). Completed requests are
+///    pushed onto a lock-free stack, and the loop is woken once for all of them (`SlowPath`).
 /// 5. `Outbox` collects the small replies of a tick in one buffer and sends it with one system call. Large replies
 /// are sent from their own buffers.
 ///

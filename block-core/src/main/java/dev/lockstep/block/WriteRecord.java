@@ -1,0 +1,174 @@
+package dev.lockstep.block;
+
+import java.util.ArrayDeque;
+import java.util.ArrayList;
+import java.util.Deque;
+import java.util.List;
+import java.util.concurrent.atomic.AtomicInteger;
+import org.jspecify.annotations.Nullable;
+
+/// The outstanding parts of a write that has no thread: its requests to peers, and its writes to local disks.
+///
+/// The devices add the parts in [BlockDevice#startWriteNow]. The caller, normally an event loop, then calls [#send],
+/// [#writeLocally] and [#progress]. It always ends with the write's [Pending#await]: on its own thread if every part
+/// has succeeded, and otherwise on a thread that may block, after [#leave]. All handling of faults therefore stays in
+/// blocking code.
+///
+/// One thread at a time uses a record, except that another may call [#leave] while a [Step] hangs.
+public final class WriteRecord {
+    /// A call that normally returns at once.
+    public interface Step {
+        /// Makes the call if it is unlikely to block, and returns whether it has succeeded.
+        boolean runNow();
+
+        /// Lets another thread do what [#runNow] has not done. It does not block.
+        void runElsewhere();
+    }
+
+    /// The reply of a peer.
+    public interface Reply {
+        /// Returns whether the reply has arrived, and whether it reports success. It does not block.
+        Progress progress();
+
+        /// Returns the connection on which the reply arrives.
+        Object connection();
+
+        /// Waits until this reply or another one has arrived on its connection, and reads all that have.
+        void readConnection();
+    }
+
+    /// What a write needs next.
+    public enum Progress {
+        /// A peer has not replied yet.
+        WAITING,
+        /// The peers have succeeded, and the caller must call [#advance].
+        REPLIED,
+        /// Every part has succeeded, so awaiting the write is not expected to block.
+        COMPLETE,
+        /// A part has failed or would block, so the write needs a thread.
+        BLOCKED
+    }
+
+    // The monitor of the record guards the steps and the two flags. It is never held during a call of a step.
+    private final Deque<Step> sends = new ArrayDeque<>(2);
+    private final Deque<Step> writes = new ArrayDeque<>(2);
+    private volatile boolean isBlocked;
+    private boolean hasLeft;
+
+    /// The steps that have not succeeded.
+    private final AtomicInteger openSteps = new AtomicInteger();
+
+    private final List<Reply> replies = new ArrayList<>(2);
+    private @Nullable Runnable afterReplies;
+
+    /// Adds a step that sends the queued requests of a connection. The sends of all records precede their writes.
+    public synchronized void addSend(Step send) {
+        openSteps.incrementAndGet();
+        sends.add(send);
+    }
+
+    /// Adds a write to a local disk.
+    public synchronized void addWrite(Step write) {
+        openSteps.incrementAndGet();
+        writes.add(write);
+    }
+
+    /// Adds a request to a peer.
+    public void addReply(Reply reply) {
+        replies.add(reply);
+    }
+
+    /// Sets a task that adds further parts once all peers have succeeded. It does not run if the write is blocked.
+    public void afterReplies(Runnable task) {
+        afterReplies = task;
+    }
+
+    /// Records that the write has a part which runs only when it is awaited.
+    public void block() {
+        isBlocked = true;
+    }
+
+    /// Returns the requests to peers. The caller must not change the list.
+    public List<Reply> replies() {
+        return replies;
+    }
+
+    /// Sends the requests to the peers, together with those of the other records that have been started.
+    public void send() {
+        run(sends);
+    }
+
+    /// Writes to the local disks.
+    public void writeLocally() {
+        run(writes);
+    }
+
+    private void run(Deque<Step> steps) {
+        for (Step step = poll(steps); step != null; step = poll(steps)) {
+            if (!step.runNow()) {
+                putBack(steps, step);
+                return;
+            }
+            openSteps.decrementAndGet();
+        }
+    }
+
+    private synchronized @Nullable Step poll(Deque<Step> steps) {
+        return steps.poll();
+    }
+
+    private void putBack(Deque<Step> steps, Step declined) {
+        synchronized (this) {
+            isBlocked = true;
+            if (!hasLeft) {
+                steps.addFirst(declined);
+                return;
+            }
+        }
+        declined.runElsewhere();
+    }
+
+    /// Returns what the write needs next, after [#writeLocally]. It does not block.
+    public Progress progress() {
+        if (isBlocked || openSteps.get() > 0) {
+            return Progress.BLOCKED;
+        }
+        Progress progress = afterReplies == null ? Progress.COMPLETE : Progress.REPLIED;
+        for (Reply reply : replies) {
+            Progress own = reply.progress();
+            if (own == Progress.BLOCKED) {
+                return own;
+            }
+            progress = own == Progress.WAITING ? own : progress;
+        }
+        return progress;
+    }
+
+    /// Runs the task of [#afterReplies]. [#writeLocally] follows.
+    public void advance() {
+        Runnable task = afterReplies;
+        afterReplies = null;
+        if (task != null) {
+            task.run();
+        }
+    }
+
+    /// Whether every part has succeeded, so that awaiting one needs neither a thread nor a time-out.
+    public boolean isComplete() {
+        return progress() == Progress.COMPLETE;
+    }
+
+    /// Passes the steps that have not run to other threads. The thread that awaits an incomplete write calls this
+    /// first.
+    public void leave() {
+        synchronized (this) {
+            isBlocked = true;
+            hasLeft = true;
+        }
+        for (Deque<Step> steps : List.of(sends, writes)) {
+            for (Step step = poll(steps); step != null; step = poll(steps)) {
+                step.runElsewhere();
+            }
+        }
+    }
+}

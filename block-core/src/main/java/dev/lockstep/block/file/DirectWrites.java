@@ -1,0 +1,71 @@
+package dev.lockstep.block.file;
+
+import dev.lockstep.block.WriteRecord;
+import dev.lockstep.block.WriteRecord.Progress;
+import dev.lockstep.block.file.Iocb.Operation;
+import dev.lockstep.block.file.NativeAio.Transfer;
+import java.nio.ByteBuffer;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Objects;
+import java.util.Queue;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentLinkedQueue;
+
+/// The direct writes to one file that are parts of a [WriteRecord]. Those of a tick share one `io_submit`. That call
+/// hangs on a frozen file system, so files do not share it. Thread-safe.
+///
+/// They omit `RWF_NOWAIT`, with which Linux rejects every write that would have to update the file's modification time.
+final class DirectWrites implements WriteRecord.Step {
+    private final Queue<Transfer> queued = new ConcurrentLinkedQueue<>();
+
+    /// Adds a write of an aligned buffer to a record. [NativeAio] must be available.
+    ///
+    /// @return whether the whole buffer has been written
+    CompletableFuture<Boolean> start(WriteRecord record, int fd, long offset, ByteBuffer source) {
+        int length = source.remaining();
+        CompletableFuture<Boolean> written = new CompletableFuture<>();
+        queued.add(new Transfer(
+                Operation.WRITE,
+                fd,
+                Transfers.address(source),
+                length,
+                offset,
+                done -> written.complete(done == length)));
+        record.addSend(this);
+        record.addReply(new Write(this, written));
+        return written;
+    }
+
+    @Override
+    public boolean runNow() {
+        List<Transfer> batch = new ArrayList<>();
+        for (Transfer transfer = queued.poll(); transfer != null; transfer = queued.poll()) {
+            batch.add(transfer);
+        }
+        if (!batch.isEmpty()) {
+            Objects.requireNonNull(NativeAio.shared()).submit(batch, /* mayWait= */ true);
+        }
+        return true;
+    }
+
+    @Override
+    public void runElsewhere() {
+        Thread.startVirtualThread(this::runNow);
+    }
+
+    private record Write(DirectWrites connection, CompletableFuture<Boolean> written) implements WriteRecord.Reply {
+        @Override
+        public Progress progress() {
+            if (!written.isDone()) {
+                return Progress.WAITING;
+            }
+            return written.join() ? Progress.COMPLETE : Progress.BLOCKED;
+        }
+
+        @Override
+        public void readConnection() {
+            boolean _ = written.join();
+        }
+    }
+}

@@ -1,0 +1,87 @@
+package dev.lockstep.block.quorum.vote;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.FileCalls;
+import dev.lockstep.block.Pending;
+import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.WriteRecord;
+import java.io.IOException;
+import java.nio.ByteBuffer;
+import java.util.concurrent.CompletableFuture;
+import org.jspecify.annotations.Nullable;
+
+/// The part of a [WriteRecord] for one child of a quorum: a request to an export, or a write to the page cache.
+final class ChildWrite implements WriteRecord.Step {
+    private final Voter child;
+    private final boolean isGuarded;
+    private final long offset;
+    private final ByteBuffer data;
+
+    /// The write that has been started or executed, or null if it needs blocking code. An event loop that hangs in
+    /// [#runNow] completes this late.
+    private final CompletableFuture<@Nullable Pending> attempt = new CompletableFuture<>();
+
+    /// @param isGuarded whether the write must not reach a new connection, as in [Voter#change]
+    ChildWrite(Voter child, boolean isGuarded, long offset, ByteBuffer data) {
+        this.child = child;
+        this.isGuarded = isGuarded;
+        this.offset = offset;
+        this.data = data;
+    }
+
+    /// Adds the write to a record. It does not block.
+    void start(WriteRecord record) {
+        guard(() -> {
+            Pending started = child.gate().startWriteNow(record, offset, data);
+            if (started != null) {
+                attempt.complete(started);
+            } else if (child.isRemote()) {
+                attempt.complete(null);
+                record.block();
+            } else {
+                record.addWrite(this);
+            }
+        });
+    }
+
+    @Override
+    public boolean runNow() {
+        try {
+            boolean isWritten = child.gate().writeNow(offset, data.duplicate());
+            attempt.complete(isWritten ? Pending.DONE : null);
+            return isWritten;
+        } catch (BlockException | RuntimeException | Error e) {
+            attempt.complete(() -> {
+                throw e;
+            });
+            return false;
+        }
+    }
+
+    /// Leaves the write to the thread of the ballot.
+    @Override
+    public void runElsewhere() {
+        attempt.complete(null);
+    }
+
+    /// Returns when the child has the data. It blocks unless the record is complete.
+    void await() throws IOException {
+        Pending started = attempt.join();
+        FileCalls.Action<IOException> write = () -> child.gate().write(offset, data.duplicate(), WriteFlag.NONE);
+        if (started != null) {
+            guard(started::await);
+        } else if (isGuarded) {
+            child.change(write);
+        } else {
+            write.run();
+        }
+    }
+
+    private <X extends Exception> void guard(FileCalls.Action<X> requests) throws X {
+        if (isGuarded) {
+            child.onCheckedConnection(requests);
+        } else {
+            requests.run();
+        }
+    }
+}
