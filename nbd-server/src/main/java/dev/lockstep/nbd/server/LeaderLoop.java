@@ -181,6 +181,11 @@ final class LeaderLoop extends SingleThreadIoEventLoop implements BlockingJobs {
     }
 
     @Override
+    public boolean watchesCalls() {
+        return threads != null;
+    }
+
+    @Override
     public long beginCall(Runnable takeOver) {
         LoopThreads current = threads;
         if (current == null) {

@@ -5,6 +5,9 @@ public interface BlockingJobs {
     /// Runs a step directly after the current event or task, when no code of Netty is on the stack.
     void defer(Runnable step);
 
+    /// Whether another thread would take over a call that hangs. That ends when the loop shuts down.
+    boolean watchesCalls();
+
     /// Begins a call that may hang, and returns its number. Only a deferred step may call this.
     ///
     /// @param takeOver runs on the loop in place of the rest of the step, if the call hangs

@@ -67,7 +67,8 @@ final class RecordedWrites {
 
     /// Executes the writes of one tick.
     void start(List<Request> writes) {
-        boolean isHealthy = !hasLateCall && !isReaderLate && buffers.stalls.allowsCalls();
+        boolean isLate = hasLateCall || isReaderLate;
+        boolean isHealthy = !isLate && jobs.watchesCalls() && buffers.stalls.allowsCalls();
         for (Request write : writes) {
             (isHealthy && !write.isFua() && write.length <= WRITE_BYTES_MAX ? arrived : blocked).add(write);
         }
