@@ -57,11 +57,17 @@ public final class Budgets {
     /// The requests of one vhost-user device.
     public static final int VHOST_REQUESTS = (int) ofDirect(32 * MIB, 16);
 
-    /// The decompressed clusters of one qcow2 image.
-    public static final int CLUSTER_CACHE = (int) ofDirect(16 * MIB, 24);
+    /// The decompressed clusters of all qcow2 images.
+    public static final int CLUSTER_CACHE = (int) ofDirect(32 * MIB, 12);
 
     /// The default of the L2 cache of one qcow2 image, and of all images of a backup chain.
     public static final long TABLE_CACHE = ofHeap(32 * MIB, 8);
+
+    /// The cached tables of all images.
+    public static final long ALL_TABLE_CACHES = ofHeap(256 * MIB, 8);
+
+    /// The number of keys and list items in one command or option. Each takes several hundred bytes while it is read.
+    public static final int OPTION_VALUES = (int) (ofHeap(1024 * MIB, 1) / (2 * KIB));
 
     /// The recent pages of the replicas' checksums, and as many unwritten ones.
     public static final long CHECKSUM_CACHE = ofHeap(32 * MIB, 16);

@@ -2,6 +2,7 @@ package dev.lockstep.block.table;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.TableFlushes;
+import dev.lockstep.block.format.CacheShare;
 import dev.lockstep.block.format.HostFile;
 import dev.lockstep.block.format.MappingLog;
 import dev.lockstep.block.graph.Step;
@@ -39,6 +40,7 @@ public final class Pages {
     private final HostFile file;
     private final Page.Form form;
     private final Map<Long, Page> pages = new ConcurrentHashMap<>();
+    private final CacheShare share = new CacheShare(Page.BYTES, lock, this::evict);
 
     /// The dirty pages of the L1 table and of the L2 tables, by file offset.
     private final Map<Long, Page> l1 = new HashMap<>();
@@ -94,6 +96,7 @@ public final class Pages {
             file.read(offset, content);
             Page page = new Page(offset, form, content.flip());
             evictIfFull();
+            share.add(offset);
             pages.put(offset, page);
             return page;
         } finally {
@@ -137,6 +140,10 @@ public final class Pages {
         for (int round = 0; round < 2 && pages.size() > PAGES_MAX * 3 / 4; round++) {
             pages.values().removeIf(page -> !page.takeUsed() && canGo(page));
         }
+    }
+
+    private boolean evict(long offset) {
+        return pages.computeIfPresent(offset, (_, page) -> !page.takeUsed() && canGo(page) ? null : page) == null;
     }
 
     private boolean canGo(Page page) {
@@ -215,9 +222,14 @@ public final class Pages {
         if (!unexplained.isEmpty()) {
             return false;
         }
-        for (MappingLog.Change change : changes) {
-            long place = change.key() & ~UPPER;
-            put(place != change.key(), page(place), place, change.other());
+        lock.lock();
+        try {
+            for (MappingLog.Change change : changes) {
+                long place = change.key() & ~UPPER;
+                put(place != change.key(), page(place), place, change.other());
+            }
+        } finally {
+            lock.unlock();
         }
         clean = false;
         return true;
@@ -227,7 +239,7 @@ public final class Pages {
     public boolean isFull() {
         lock.lock();
         try {
-            return l1.size() + l2.size() >= CHANGED_MAX;
+            return l1.size() + l2.size() >= CHANGED_MAX || CacheShare.needsCommit(l1.size() + l2.size());
         } finally {
             lock.unlock();
         }

@@ -7,6 +7,7 @@ import dev.lockstep.block.format.ContentId;
 import dev.lockstep.block.format.HostFile;
 import dev.lockstep.block.format.MappingLog;
 import dev.lockstep.block.format.Repair;
+import java.lang.ref.SoftReference;
 import java.nio.ByteBuffer;
 import java.util.Arrays;
 import java.util.List;
@@ -38,8 +39,8 @@ public final class TableMap implements BlockMap {
 
     private volatile boolean changed;
 
-    /// The last unpacked block, cached because guests read a block in small pieces.
-    private volatile @Nullable Unpacked last;
+    /// The last unpacked block, cached because guests read a block in small pieces. A full heap drops it.
+    private volatile SoftReference<@Nullable Unpacked> last = new SoftReference<>(null);
 
     /// The blocks whose sector bitmap is known to be all ones.
     private final Set<Long> used = ConcurrentHashMap.newKeySet();
@@ -224,10 +225,10 @@ public final class TableMap implements BlockMap {
     public void unpack(long guest, ByteBuffer target) throws BlockException {
         long block = guest / blockBytes();
         long entry = entry(block);
-        Unpacked known = last;
+        Unpacked known = last.get();
         if (known == null || known.entry() != entry) {
             known = new Unpacked(entry, ByteBuffer.wrap(layout.unpack(file, backing, entry, block)));
-            last = known;
+            last = new SoftReference<>(known);
         }
         target.put(known.contents().slice((int) (guest % blockBytes()), target.remaining()));
     }

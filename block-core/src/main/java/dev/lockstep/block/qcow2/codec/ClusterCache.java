@@ -2,37 +2,45 @@ package dev.lockstep.block.qcow2.codec;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Budgets;
+import dev.lockstep.block.BufferPool;
 import java.nio.ByteBuffer;
-import java.util.ArrayDeque;
-import java.util.Deque;
+import java.util.Iterator;
 import java.util.LinkedHashMap;
 import java.util.Map;
+import java.util.Optional;
 import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
 
-/// An LRU cache of decompressed clusters, keyed by host offset. Without it, a guest that reads in pages
-/// would inflate a 64 KiB cluster 16 times.
+/// One image's view of the process's LRU cache of decompressed clusters, keyed by host offset. Without it, a guest that
+/// reads in pages would inflate a 64 KiB cluster 16 times.
 ///
-/// Each cluster is in a slot that is allocated once. A reader pins the slot while it copies from it,
-/// and waits if the cluster is still being decompressed. If all slots are pinned, a reader waits for
-/// one. This cannot deadlock, because a thread that holds a slot never waits for another.
+/// A reader pins a cluster's slot while it loads it or copies from it. If all slots are pinned, a reader waits only
+/// while its own image has one of them, and otherwise exceeds the budget by one slot. So a hung image delays no other,
+/// and an image that is stored in another cannot deadlock.
 final class ClusterCache {
-    /// The cache size for one image: 256 clusters of the default size, or 8 of the largest.
     static final int BYTES_MAX = Budgets.CLUSTER_CACHE;
 
-    private final int clusterBytes;
+    /// What the smallest buffer of the pool takes, with its alignment.
+    private static final int SLOT_BYTES_MIN = 8192;
 
-    /// Guards: `slots`, `idle`, `made`, and each slot's users and key. `unpinned` signals a free slot.
-    private final ReentrantLock lock = new ReentrantLock();
-
-    private final Condition unpinned = lock.newCondition();
+    /// Guards: `SLOTS`, `usedBytes`, each image's `pins` and each slot's `users`.
+    private static final ReentrantLock LOCK = new ReentrantLock();
 
     /// The least recently used first.
-    private final Map<Long, Slot> slots = new LinkedHashMap<>(16, 0.75f, true);
+    private static final Map<Key, Slot> SLOTS = new LinkedHashMap<>(16, 0.75f, true);
 
-    private final Deque<Slot> idle = new ArrayDeque<>();
-    private int made;
+    /// The size of `SLOTS`, and of the invalidated slots that are still pinned.
+    private static long usedBytes;
+
+    private final int clusterBytes;
+    private final int slotBytes;
+    private final Condition unpinned = LOCK.newCondition();
+
+    /// The sum of the users of this image's slots.
+    private int pins;
+
+    private record Key(ClusterCache image, long offset) {}
 
     /// Loads a cluster on a cache miss.
     @FunctionalInterface
@@ -43,13 +51,14 @@ final class ClusterCache {
 
     ClusterCache(int clusterBytes) {
         this.clusterBytes = clusterBytes;
+        slotBytes = Math.max(clusterBytes, SLOT_BYTES_MIN);
     }
 
     /// Copies part of a cluster, loading it if necessary.
     ///
     /// @param from the offset in the cluster
     void read(long key, int from, ByteBuffer target, Loader loader) throws BlockException {
-        Slot slot = pin(key);
+        Slot slot = pin(new Key(this, key));
         try {
             ByteBuffer cluster = slot.loaded(loader);
             target.put(cluster.slice(from, target.remaining()));
@@ -61,127 +70,125 @@ final class ClusterCache {
     /// Copies part of a cluster if it is cached.
     boolean readIfPresent(long key, int from, ByteBuffer target) {
         Slot slot;
-        lock.lock();
+        ByteBuffer cluster;
+        LOCK.lock();
         try {
-            slot = slots.get(key);
-            if (slot == null || !slot.full) {
+            slot = SLOTS.get(new Key(this, key));
+            cluster = slot == null ? null : slot.contents;
+            if (slot == null || cluster == null) {
                 return false;
             }
-            slot.users++;
+            slot.addUsers(1);
         } finally {
-            lock.unlock();
+            LOCK.unlock();
         }
-        target.put(slot.bytes.slice(from, target.remaining()));
+        target.put(cluster.slice(from, target.remaining()));
         unpin(slot);
         return true;
     }
 
     /// Invalidates a host offset that is about to be reused. No reader may still use the old cluster.
     void forget(long key) {
-        lock.lock();
+        LOCK.lock();
         try {
-            Slot slot = slots.remove(key);
+            Slot slot = SLOTS.remove(new Key(this, key));
             if (slot != null && slot.users == 0) {
-                idle.push(slot);
-                unpinned.signal();
+                slot.free();
             }
         } finally {
-            lock.unlock();
+            LOCK.unlock();
         }
     }
 
-    private Slot pin(long key) {
-        lock.lock();
+    private Slot pin(Key key) {
+        LOCK.lock();
         try {
-            while (true) {
-                Slot found = slots.get(key);
-                if (found != null) {
-                    found.users++;
-                    return found;
-                }
-                Slot free = free();
-                if (free != null) {
-                    free.reuse(key);
-                    slots.put(key, free);
-                    return free;
-                }
+            while (!SLOTS.containsKey(key) && !evictForSlot() && pins > 0) {
                 unpinned.awaitUninterruptibly();
             }
+            Slot slot = SLOTS.computeIfAbsent(key, Slot::new);
+            slot.addUsers(1);
+            return slot;
         } finally {
-            lock.unlock();
+            LOCK.unlock();
         }
     }
 
-    private @Nullable Slot free() {
-        if (!idle.isEmpty()) {
-            return idle.pop();
-        }
-        if (made < Math.max(1, BYTES_MAX / clusterBytes)) {
-            made++;
-            return new Slot(ByteBuffer.allocateDirect(clusterBytes));
-        }
-        for (Slot slot : slots.values()) {
+    /// Evicts slots until one of this image fits, and returns whether it does.
+    private boolean evictForSlot() {
+        for (Iterator<Slot> oldest = SLOTS.values().iterator(); !fitsSlot() && oldest.hasNext(); ) {
+            Slot slot = oldest.next();
             if (slot.users == 0) {
-                slots.remove(slot.key);
-                return slot;
+                oldest.remove();
+                slot.free();
             }
         }
-        return null;
+        return fitsSlot();
     }
 
-    /// A slot becomes idle if its cluster failed to load or was invalidated meanwhile.
+    private boolean fitsSlot() {
+        return usedBytes + slotBytes <= BYTES_MAX;
+    }
+
+    /// A slot is freed if its cluster failed to load or was invalidated meanwhile.
     private void unpin(Slot slot) {
-        lock.lock();
+        LOCK.lock();
         try {
-            if (--slot.users > 0) {
-                return;
+            slot.addUsers(-1);
+            if (slot.users == 0) {
+                if (slot.contents == null) {
+                    SLOTS.remove(slot.key, slot);
+                }
+                if (SLOTS.get(slot.key) != slot) {
+                    slot.free();
+                }
+                unpinned.signalAll();
             }
-            if (!slot.full) {
-                slots.remove(slot.key, slot);
-            }
-            if (slots.get(slot.key) != slot) {
-                idle.push(slot);
-            }
-            unpinned.signal();
         } finally {
-            lock.unlock();
+            LOCK.unlock();
         }
     }
 
-    private static final class Slot {
-        final ByteBuffer bytes;
+    private final class Slot {
+        final Key key;
 
-        /// Guards: filling `bytes`. Held while a cluster is read from the file and decompressed.
+        /// Guards: setting `contents`. Held while a cluster is read from the file and decompressed.
         private final ReentrantLock loading = new ReentrantLock();
 
-        volatile boolean full;
-        long key;
+        /// Null until the cluster is loaded.
+        volatile @Nullable ByteBuffer contents;
+
         int users;
 
-        Slot(ByteBuffer bytes) {
-            this.bytes = bytes;
+        Slot(Key key) {
+            this.key = key;
+            usedBytes += slotBytes;
         }
 
-        void reuse(long newKey) {
-            key = newKey;
-            users = 1;
-            full = false;
+        void addUsers(int count) {
+            users += count;
+            pins += count;
+        }
+
+        void free() {
+            usedBytes -= slotBytes;
+            Optional.ofNullable(contents).ifPresent(BufferPool.SHARED::release);
         }
 
         /// Returns the cluster. If another thread failed to load it, this one tries again.
         ByteBuffer loaded(Loader loader) throws BlockException {
-            if (!full) {
-                loading.lock();
-                try {
-                    if (!full) {
-                        loader.load(bytes.clear());
-                        full = true;
-                    }
-                } finally {
-                    loading.unlock();
+            loading.lock();
+            try {
+                ByteBuffer cluster = contents;
+                if (cluster == null) {
+                    cluster = BufferPool.SHARED.take(clusterBytes);
+                    loader.load(cluster.slice());
+                    contents = cluster;
                 }
+                return cluster;
+            } finally {
+                loading.unlock();
             }
-            return bytes;
         }
     }
 }

@@ -3,26 +3,16 @@ package dev.lockstep.block.qcow2.codec;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
-import dev.lockstep.block.Pool;
+import dev.lockstep.block.BufferPool;
 import java.nio.ByteBuffer;
 import org.jspecify.annotations.Nullable;
 
 /// Reads and compresses the clusters of one image.
 public final class CompressedClusters {
-    /// The memory kept in idle scratch buffers: 32 buffers for the default cluster size, or 2 for the
-    /// largest.
-    private static final int SCRATCH_IDLE_BYTES = 8 << 20;
-
-    private static final int SCRATCH_IDLE_MAX = 32;
-
     private final BlockDevice file;
     private final ClusterCodec codec;
     private final int clusterBytes;
     private final ClusterCache cache;
-
-    /// An L2 entry can describe at most two clusters of compressed data. A buffer of that size also
-    /// holds a cluster and its compressed form.
-    private final Pool<ByteBuffer> scratch;
 
     /// Creates the reader. The caller keeps ownership of `file`.
     public CompressedClusters(BlockDevice file, ClusterCodec codec, int clusterBytes) {
@@ -30,11 +20,6 @@ public final class CompressedClusters {
         this.codec = codec;
         this.clusterBytes = clusterBytes;
         cache = new ClusterCache(clusterBytes);
-        int scratchBytes = 2 * clusterBytes;
-        scratch = new Pool<>(
-                Math.min(SCRATCH_IDLE_BYTES / scratchBytes, SCRATCH_IDLE_MAX),
-                () -> ByteBuffer.allocateDirect(scratchBytes),
-                _ -> {});
     }
 
     /// Reads part of a compressed cluster.
@@ -79,13 +64,13 @@ public final class CompressedClusters {
 
         @Override
         public void close() {
-            scratch.giveBack(memory);
+            BufferPool.SHARED.release(memory);
         }
     }
 
     /// Compresses a cluster. A source that is shorter than a cluster is filled up with zeroes.
     public Result compress(ByteBuffer source) throws BlockException {
-        ByteBuffer buffer = scratch.take();
+        ByteBuffer buffer = BufferPool.SHARED.take(2 * clusterBytes);
         ByteBuffer cluster = whole(source, buffer.slice(0, clusterBytes));
         ByteBuffer stored = buffer.slice(clusterBytes, clusterBytes - 1);
         return new Result(codec.compress(cluster, stored) ? stored.flip() : null, buffer);
@@ -109,15 +94,17 @@ public final class CompressedClusters {
             throw damaged(hostOffset, "the file ends before it", null);
         }
         int length = (int) Math.min(storedBytes, file.size() - hostOffset);
-        scratch.use(buffer -> {
+        ByteBuffer buffer = BufferPool.SHARED.take(length);
+        try {
             file.read(hostOffset, buffer.slice(0, length));
             try {
                 codec.decompress(buffer.slice(0, length), cluster);
             } catch (BlockException e) {
                 throw damaged(hostOffset, e.getMessage(), e);
             }
-            return true;
-        });
+        } finally {
+            BufferPool.SHARED.release(buffer);
+        }
     }
 
     private BlockException damaged(long hostOffset, String why, @Nullable BlockException cause) {

@@ -13,4 +13,8 @@ final class CachedBlock {
     CachedBlock(ByteBuffer bytes) {
         this.bytes = bytes;
     }
+
+    boolean canGo() {
+        return !dirty && !committing;
+    }
 }

@@ -75,7 +75,7 @@ public final class Mappings {
         int sliceEntries = sliceWords / geometry.entryWords();
         reader = new SliceReader(file, geometry, places, entries, sliceEntries);
         slicesPerTable = geometry.l2Entries() / sliceEntries;
-        slices = new SliceCache(cacheBytes / bytes);
+        slices = new SliceCache(cacheBytes, bytes, lock);
         this.l1 = new AtomicLongArray(l1);
     }
 
@@ -380,7 +380,7 @@ public final class Mappings {
             slice.dirty(true);
             l1.compareAndSet((int) (slice.number() / slicesPerTable), 0, PENDING);
             dirtySlices.add(slice);
-            full = dirtySlices.size() > slices.max() / 2;
+            full = slices.needsCommit(dirtySlices.size());
         }
     }
 
@@ -421,8 +421,8 @@ public final class Mappings {
             lock.lock();
             try {
                 slices.evictIfFull();
-                slice.load(content);
                 slices.keep(slice);
+                slice.load(content);
             } finally {
                 lock.unlock();
             }

@@ -2,6 +2,7 @@ package dev.lockstep.block.qcow2.table;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Zeroes;
+import dev.lockstep.block.format.CacheShare;
 import dev.lockstep.block.format.HostFile;
 import dev.lockstep.block.graph.Step;
 import dev.lockstep.block.qcow2.layout.Geometry;
@@ -16,6 +17,7 @@ import java.util.Iterator;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
 
 /// The refcount table, which is fully in memory, and a cache of refcount blocks. [Refcounts] makes the
@@ -34,7 +36,12 @@ final class RefcountTable {
     /// In the order of their last use.
     private final Map<Integer, CachedBlock> blocks = new LinkedHashMap<>(16, 0.75f, true);
 
+    private final CacheShare share;
+
+    /// The start of the table. The other entries up to `length` are 0, as nearly all are in most images.
     private long[] table;
+
+    private int length;
     private long tableOffset;
     private boolean tableMoved;
     private final BitSet changedEntries = new BitSet();
@@ -59,7 +66,8 @@ final class RefcountTable {
             MetadataPlaces places,
             long tableOffset,
             int tableClusters,
-            int cachedBlocks)
+            int cachedBlocks,
+            ReentrantLock lock)
             throws BlockException {
         this.file = file;
         this.geometry = geometry;
@@ -68,10 +76,16 @@ final class RefcountTable {
         perBlock = geometry.refcountsPerBlock();
         cachedBlocksMax = Math.max(4, cachedBlocks);
         dirtyBlocksMax = Math.max(cachedBlocksMax, DIRTY_BYTES >>> geometry.clusterBits());
-        int entries = tableClusters << (geometry.clusterBits() - 3);
-        unreservedBytes = (long) entries * Long.BYTES;
+        share = new CacheShare(geometry.clusterBytes(), lock, this::evict);
+        length = tableClusters << (geometry.clusterBits() - 3);
+        unreservedBytes = (long) length * Long.BYTES;
         file.before(Step.REFTABLE_LOAD);
-        table = file.readTable("refcount table", tableOffset, entries);
+        table = file.readTable("refcount table", tableOffset, length);
+        int used = length;
+        while (used > 0 && table[used - 1] == 0) {
+            used--;
+        }
+        table = Arrays.copyOf(table, used);
         for (long offset : table) {
             if (offset != 0 && offset == L2Entry.offset(offset) && offset < file.size()) {
                 places.add(geometry.cluster(offset));
@@ -81,12 +95,12 @@ final class RefcountTable {
 
     /// Returns the table's capacity in refcount blocks.
     int length() {
-        return table.length;
+        return length;
     }
 
     /// Returns the table's position, in clusters.
     HostRange place() {
-        long clusters = geometry.clusters((long) table.length * Long.BYTES);
+        long clusters = geometry.clusters((long) length * Long.BYTES);
         return new HostRange(geometry.cluster(tableOffset), clusters);
     }
 
@@ -163,6 +177,9 @@ final class RefcountTable {
         unreservedBytes = 0;
         reservedBlocks.set(number);
         CachedBlock made = new CachedBlock(ByteBuffer.allocate(geometry.clusterBytes()));
+        if (number >= table.length) {
+            table = Arrays.copyOf(table, Math.min(length, 2 * number + 1));
+        }
         table[number] = place << geometry.clusterBits();
         places.add(place);
         changedEntries.set(number);
@@ -172,7 +189,7 @@ final class RefcountTable {
 
     /// Adds entries to the table.
     void extend(int entries) {
-        table = Arrays.copyOf(table, entries);
+        length = entries;
     }
 
     /// Undoes [#extend], and drops the blocks added since.
@@ -186,8 +203,9 @@ final class RefcountTable {
                 places.remove(geometry.cluster(table[number]));
             }
         }
-        changedEntries.clear(entries, table.length);
-        table = Arrays.copyOf(table, entries);
+        changedEntries.clear(entries, length);
+        table = Arrays.copyOf(table, Math.min(entries, table.length));
+        length = entries;
     }
 
     /// Records the table's new position. The old one is freed once the header no longer points to it.
@@ -222,8 +240,8 @@ final class RefcountTable {
         Map<Integer, Long> entries = new LinkedHashMap<>();
         changedEntries.stream().forEach(number -> entries.put(number, table[number]));
         changedEntries.clear();
-        RefcountChanges changes = new RefcountChanges(
-                changed, tableOffset, tableMoved ? HostFile.bytes(table) : null, entries, List.copyOf(oldTables));
+        ByteBuffer moved = tableMoved ? HostFile.bytes(Arrays.copyOf(table, length)) : null;
+        RefcountChanges changes = new RefcountChanges(changed, tableOffset, moved, entries, List.copyOf(oldTables));
         tableMoved = false;
         oldTables.clear();
         return changes;
@@ -249,7 +267,11 @@ final class RefcountTable {
 
     /// Evicts all clean blocks.
     void dropUnused() {
-        blocks.values().removeIf(cached -> !cached.dirty && !cached.committing);
+        blocks.values().removeIf(CachedBlock::canGo);
+    }
+
+    private boolean evict(long number) {
+        return blocks.computeIfPresent((int) number, (_, cached) -> cached.canGo() ? null : cached) == null;
     }
 
     private static ByteBuffer copy(ByteBuffer bytes) {
@@ -291,13 +313,13 @@ final class RefcountTable {
         if (blocks.size() - dirtyBlocks >= cachedBlocksMax) {
             Iterator<CachedBlock> oldest = blocks.values().iterator();
             while (oldest.hasNext()) {
-                CachedBlock candidate = oldest.next();
-                if (!candidate.dirty && !candidate.committing) {
+                if (oldest.next().canGo()) {
                     oldest.remove();
                     break;
                 }
             }
         }
+        share.add(number);
         blocks.put(number, cached);
     }
 

@@ -55,7 +55,7 @@ public final class Refcounts {
         this.geometry = geometry;
         perBlock = geometry.refcountsPerBlock();
         this.places = places;
-        table = new RefcountTable(file, geometry, places, tableOffset, tableClusters, cachedBlocks);
+        table = new RefcountTable(file, geometry, places, tableOffset, tableClusters, cachedBlocks, lock);
         neverUsed = geometry.clusters(file.size());
         usedEnd = neverUsed;
     }

@@ -18,7 +18,10 @@ import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
 import java.util.concurrent.atomic.AtomicInteger;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.parallel.Isolated;
 
+/// All images of the process share the slots, so no other test may run meanwhile.
+@Isolated
 class ClusterCacheTest {
     private static final int LARGE = 2 << 20;
     private static final int LARGE_MAX = ClusterCache.BYTES_MAX / LARGE;
@@ -64,6 +67,39 @@ class ClusterCacheTest {
         assertEquals(LARGE_MAX + 1, loads.get());
         assertTrue(cache.readIfPresent(0, 0, ByteBuffer.allocate(1)));
         assertFalse(cache.readIfPresent(1, 0, ByteBuffer.allocate(1)));
+    }
+
+    @Test
+    void images_share_the_budget_but_not_their_clusters() throws BlockException {
+        ClusterCache first = new ClusterCache(LARGE);
+        assertEquals(0, read(first, 0));
+        for (int image = 0; image < LARGE_MAX; image++) {
+            assertEquals(0, read(new ClusterCache(LARGE), 0));
+        }
+        assertEquals(LARGE_MAX + 1, loads.get());
+        assertFalse(first.readIfPresent(0, 0, ByteBuffer.allocate(1)));
+    }
+
+    @Test
+    void an_image_that_hangs_with_all_slots_delays_no_other() throws Exception {
+        ClusterCache hung = new ClusterCache(LARGE);
+        CountDownLatch loading = new CountDownLatch(LARGE_MAX);
+        CountDownLatch go = new CountDownLatch(1);
+        try (ExecutorService threads = Executors.newVirtualThreadPerTaskExecutor()) {
+            for (int reader = 0; reader < LARGE_MAX; reader++) {
+                int key = reader;
+                Future<?> _ = threads.submit(() -> {
+                    hung.read(key, 0, ByteBuffer.allocate(1), _ -> {
+                        loading.countDown();
+                        awaitQuietly(go);
+                    });
+                    return null;
+                });
+            }
+            loading.await();
+            assertEquals(5, read(new ClusterCache(4096), 5));
+            go.countDown();
+        }
     }
 
     @Test
