@@ -133,8 +133,14 @@ public final class Main implements Callable<Integer> {
         if (arguments.length > 0 && PRIVATE_COMMANDS.contains(arguments[0]) && !CalledAs.PROCESS.keepsUmask()) {
             SocketAccess.restrictUmask();
         }
-        int status = execute(arguments);
-        EarlyEnd.over();
+        int status;
+        try {
+            status = execute(arguments);
+        } catch (RuntimeException | Error e) {
+            status = Failure.ofCrash(e);
+        } finally {
+            EarlyEnd.over();
+        }
         if (System.out.checkError() && status == 0 && !EarlyEnd.isServer(arguments)) {
             status = Failure.ofOutput();
         }

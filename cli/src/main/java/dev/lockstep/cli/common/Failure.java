@@ -85,6 +85,18 @@ public final class Failure {
         };
     }
 
+    /// Reports what no command has caught.
+    public static int ofCrash(Throwable e) {
+        if (e instanceof OutOfMemoryError) {
+            System.err.println(
+                    "lockstep: out of memory (%s); give the process more, or raise its limits with LOCKSTEP_JAVA_OPTS"
+                            .formatted(e.getMessage()));
+        } else {
+            Log.stackTrace(e);
+        }
+        return EXIT_STATUS;
+    }
+
     /// Returns a one-line message. Adds the reason where the JDK's message is only a path.
     public static String sentence(IOException e) {
         return Urls.redact(oneLine(FileErrors.describe(e)));

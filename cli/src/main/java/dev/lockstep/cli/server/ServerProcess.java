@@ -110,7 +110,7 @@ public final class ServerProcess {
             if (!process.startInterrupted) {
                 throw e;
             }
-        } catch (RuntimeException e) {
+        } catch (RuntimeException | Error e) {
             process.status.set(Failure.EXIT_STATUS);
             throw e;
         }
@@ -146,7 +146,7 @@ public final class ServerProcess {
             fail(e);
         } catch (InterruptedException e) {
             fail(new IOException("interrupted while closing", e));
-        } catch (RuntimeException e) {
+        } catch (RuntimeException | Error e) {
             Log.stackTrace(e);
             fail(new IOException("closing failed unexpectedly: " + e, e));
         }
