@@ -394,6 +394,6 @@ public final class Daemon implements Closeable {
     private Stream<Node> nodesAbove(BlockDevice device) {
         return graph.nodes().stream()
                 .filter(disk -> disk.bare().equals(device))
-                .flatMap(disk -> graph.nodes().stream().filter(node -> graph.isAbove(node, disk)));
+                .flatMap(disk -> graph.above(disk).stream());
     }
 }

@@ -99,12 +99,12 @@ public final class BaseRule {
     ///
     /// @param written the options that open the image
     public static void check(Graph graph, Node image, Options written) throws BlockException {
-        List<Node> storage = Referrer.storage(graph, image).toList();
         check(
                 written,
-                graph.nodes().stream()
+                Referrer.storage(graph, image)
+                        .flatMap(leaf -> graph.above(leaf).stream())
                         .filter(it -> it.children().containsKey("backing"))
-                        .filter(it -> storage.stream().anyMatch(leaf -> graph.isAbove(it, leaf)))
+                        .distinct()
                         .flatMap(it -> Referrer.of(graph, it, null).places().stream())
                         .toList());
     }

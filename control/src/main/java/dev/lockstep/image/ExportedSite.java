@@ -79,6 +79,6 @@ public final class ExportedSite {
     }
 
     private static boolean isReplicated(Graph graph, Node storage) {
-        return graph.nodes().stream().anyMatch(it -> it.driver().equals("replication") && graph.isAbove(it, storage));
+        return graph.above(storage).stream().anyMatch(it -> it.driver().equals("replication"));
     }
 }

@@ -54,7 +54,7 @@ public final class NeededFiles {
     /// Adds every file of an open image and of its backing images.
     public NeededFiles add(Graph graph, Node image) {
         String user = image.filename().isEmpty() ? image.device().description() : image.filename();
-        graph.nodes().stream().filter(it -> graph.isAbove(image, it)).forEach(it -> add(it.bare(), user));
+        graph.nodes().stream().filter(graph.below(image)::contains).forEach(it -> add(it.bare(), user));
         storageOf(graph, image, true).forEach(it -> sources.add(it.filename()));
         for (Node file : leavesOf(graph, image)) {
             add(file.filename(), user);
@@ -184,7 +184,8 @@ public final class NeededFiles {
 
     private static List<Node> leavesOf(Graph graph, Node image) {
         return graph.nodes().stream()
-                .filter(node -> node.children().isEmpty() && !node.filename().isEmpty() && graph.isAbove(image, node))
+                .filter(graph.below(image)::contains)
+                .filter(node -> node.children().isEmpty() && !node.filename().isEmpty())
                 .toList();
     }
 

@@ -28,8 +28,8 @@ public interface ReplicatedDisk {
 
     /// Returns the replicated disks that read from a node.
     static List<ReplicatedDisk> above(Graph graph, Node node) {
-        return graph.nodes().stream()
-                .filter(each -> each.bare() instanceof ReplicatedDisk && graph.isAbove(each, node))
+        return graph.above(node).stream()
+                .filter(each -> each.bare() instanceof ReplicatedDisk)
                 .map(each -> (ReplicatedDisk) each.bare())
                 .toList();
     }

@@ -6,8 +6,6 @@ import dev.lockstep.block.graph.Access.Changes;
 import dev.lockstep.block.graph.Access.Sharing;
 import dev.lockstep.block.graph.Claimable.Claim;
 import dev.lockstep.block.graph.Permissions.Permission;
-import java.util.ArrayList;
-import java.util.Collection;
 import java.util.EnumSet;
 import java.util.HashMap;
 import java.util.List;
@@ -20,26 +18,22 @@ import java.util.stream.Stream;
 final class AccessCheck {
     private static final Set<Permission> WRITING = EnumSet.of(Permission.WRITE, Permission.RESIZE);
 
-    private final Map<Node, List<EdgeInfo>> usesOf = new HashMap<>();
+    private final Edges edges;
     private final Map<Node, Boolean> written = new HashMap<>();
     private final Map<Node, Boolean> shared = new HashMap<>();
 
-    private AccessCheck(Collection<EdgeInfo> uses) {
-        for (EdgeInfo use : uses) {
-            usesOf.computeIfAbsent(use.target(), _ -> new ArrayList<>()).add(use);
-        }
-        // Newest first, so that an error names the user that is being rejected.
-        usesOf.values().forEach(each -> each.sort(Edges.NEWEST_FIRST));
+    /// Creates a check that caches its results, and so serves one state of the edges on one thread.
+    AccessCheck(Edges edges) {
+        this.edges = edges;
     }
 
-    /// Checks all edges of a graph.
+    /// Checks the edges that lead to the given nodes and their descendants. A user affects no other nodes.
     ///
     /// @throws BlockException that names both users
-    static void check(Collection<EdgeInfo> uses) throws BlockException {
-        AccessCheck check = new AccessCheck(uses);
-        for (Map.Entry<Node, List<EdgeInfo>> node : check.usesOf.entrySet()) {
-            if (node.getValue().size() > 1) {
-                check.check(node.getKey(), node.getValue());
+    void checkBelow(Set<Node> nodes) throws BlockException {
+        for (Node node : edges.below(nodes)) {
+            if (edges.of(node).size() > 1) {
+                check(node, edges.of(node));
             }
         }
     }
@@ -47,25 +41,23 @@ final class AccessCheck {
     /// Checks that no user forbids changes to the given nodes.
     ///
     /// @throws BlockException that names such a user
-    static void checkTouched(Collection<EdgeInfo> uses, Set<Node> touched) throws BlockException {
-        AccessCheck check = new AccessCheck(uses);
-        for (EdgeInfo use : uses) {
+    void checkTouched(Set<Node> touched) throws BlockException {
+        for (EdgeInfo use : edges.reaching(touched)) {
             for (Node node : use.access().changes() == Changes.ANY ? Set.<Node>of() : touched) {
                 boolean itself = node.equals(use.asked());
-                if (itself ? use.access().changes() == Changes.NONE : check.isAbove(use.asked(), node, false)) {
+                if (itself ? use.access().changes() == Changes.NONE : isAbove(use.asked(), node, false)) {
                     throw denied(use, "%s does not allow changes to node '%s' or the nodes below it");
                 }
             }
         }
     }
 
-    /// Checks that each user that allows only filters still reaches its original node.
+    /// Checks that each user above the given nodes that allows only filters still reaches its original node.
     ///
     /// @throws BlockException that names a user that does not
-    static void checkReached(Collection<EdgeInfo> uses) throws BlockException {
-        AccessCheck check = new AccessCheck(uses);
-        for (EdgeInfo use : uses) {
-            if (use.access().changes() != Changes.ANY && !check.isAbove(use.target(), use.asked(), true)) {
+    void checkReached(Set<Node> nodes) throws BlockException {
+        for (EdgeInfo use : edges.reaching(nodes)) {
+            if (use.access().changes() != Changes.ANY && !isAbove(use.target(), use.asked(), true)) {
                 throw denied(use, "%s allows only filters between itself and node '%s'");
             }
         }
@@ -83,7 +75,7 @@ final class AccessCheck {
         if (node.equals(below)) {
             return true;
         }
-        for (EdgeInfo use : usesOf.getOrDefault(below, List.of())) {
+        for (EdgeInfo use : edges.of(below)) {
             Node parent = use.parent();
             if (parent != null && (!filters || isOfFilter(use)) && isAbove(node, parent, filters)) {
                 return true;
@@ -98,20 +90,15 @@ final class AccessCheck {
     }
 
     /// Whether a user of a node writes to it.
-    static boolean isWritten(Node node, Collection<EdgeInfo> uses) {
-        AccessCheck check = new AccessCheck(uses);
-        return check.usesOf.getOrDefault(node, List.of()).stream().anyMatch(check::writes);
+    boolean isWritten(Node node) {
+        return edges.of(node).stream().anyMatch(this::writes);
     }
 
     /// The image lock that a node's users need. An unused node needs none on its children, unless it is a format,
     /// which excludes other writers of its file.
-    static Claim claim(Node node, Collection<EdgeInfo> uses) {
-        return new AccessCheck(uses).claim(node);
-    }
-
-    private Claim claim(Node node) {
+    Claim claim(Node node) {
         Claim claim = Claim.NOTHING;
-        for (EdgeInfo use : usesOf.getOrDefault(node, List.of())) {
+        for (EdgeInfo use : edges.of(node)) {
             if (writes(use)) {
                 return Claim.WRITE;
             }
@@ -124,13 +111,7 @@ final class AccessCheck {
         return claim;
     }
 
-    /// Describes all edges.
-    static List<EdgeReport> report(Collection<EdgeInfo> uses) {
-        AccessCheck check = new AccessCheck(uses);
-        return uses.stream().map(check::report).toList();
-    }
-
-    private EdgeReport report(EdgeInfo use) {
+    EdgeReport report(EdgeInfo use) {
         return new EdgeReport(
                 use.parent(),
                 use.user(),
@@ -213,7 +194,7 @@ final class AccessCheck {
     private Stream<String> threads(EdgeInfo use) {
         return use.parent() == null
                 ? Stream.ofNullable(use.access().thread())
-                : usesOf.getOrDefault(use.parent(), List.of()).stream().flatMap(this::threads);
+                : edges.of(use.parent()).stream().flatMap(this::threads);
     }
 
     /// Whether two roots have the same user, in which case they do not conflict.
@@ -233,7 +214,7 @@ final class AccessCheck {
         }
         Boolean known = written.get(parent);
         if (known == null) {
-            known = usesOf.getOrDefault(parent, List.of()).stream().anyMatch(this::writes);
+            known = edges.of(parent).stream().anyMatch(this::writes);
             written.put(parent, known);
         }
         return known;
@@ -241,10 +222,10 @@ final class AccessCheck {
 
     /// Whether a node that is in use reads from a filter, as `snapshot-access` does.
     private boolean isObserved(Node filter) {
-        return usesOf.getOrDefault(filter, List.of()).stream()
+        return edges.of(filter).stream()
                 .anyMatch(use -> use.parent() != null
                         && use.access().isEquivalent(Access.shared(true))
-                        && usesOf.containsKey(use.parent()));
+                        && !edges.of(use.parent()).isEmpty());
     }
 
     private boolean shares(EdgeInfo use) {
@@ -257,7 +238,7 @@ final class AccessCheck {
         }
         Boolean known = shared.get(parent);
         if (known == null) {
-            known = usesOf.getOrDefault(parent, List.of()).stream().allMatch(this::shares);
+            known = edges.of(parent).stream().allMatch(this::shares);
             shared.put(parent, known);
         }
         return known;

@@ -5,6 +5,7 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.graph.Access.Sharing;
 import dev.lockstep.block.graph.Permissions.Permission;
 import java.util.Collection;
+import java.util.List;
 import java.util.Set;
 import java.util.TreeSet;
 import java.util.function.Predicate;
@@ -52,6 +53,14 @@ final class BypassCheck {
         }
     }
 
+    /// Checks that a new edge changes no backing image below an inserted filter.
+    void checkNewWriter(EdgeInfo use) throws BlockException {
+        if (changesData(use)) {
+            checkBackingWrites(
+                    edges.reaching(reached(use.target(), it -> !it.access().readOnly())), List.of(use));
+        }
+    }
+
     /// Checks that none of `writers` changes a backing image below one of `filters`.
     ///
     /// @param filters edges, of which only those of inserted filters count
@@ -96,7 +105,7 @@ final class BypassCheck {
 
     private Set<Node> reached(Node from, Predicate<EdgeInfo> followed) {
         return Edges.reached(
-                Set.of(from), node -> children(node).filter(followed).map(EdgeInfo::target));
+                Set.of(from), node -> children(node).filter(followed).toList(), EdgeInfo::target);
     }
 
     private Stream<EdgeInfo> children(Node node) {

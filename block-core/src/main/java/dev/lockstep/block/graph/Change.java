@@ -257,8 +257,7 @@ public final class Change implements AutoCloseable {
             if (writable) {
                 ClientWrites.flushForReopen(each.node());
             }
-            written.add(
-                    writable && AccessCheck.isWritten(each.node(), graph.uses().all()));
+            written.add(writable && new AccessCheck(graph.uses()).isWritten(each.node()));
         }
         List<String> order = graph.nodes().stream().map(Node::name).toList();
         BypassCheck bypass = graph.uses().bypass();

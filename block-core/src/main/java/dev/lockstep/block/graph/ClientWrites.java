@@ -9,7 +9,6 @@ import java.util.Collection;
 import java.util.HashMap;
 import java.util.Map;
 import java.util.Set;
-import java.util.stream.Stream;
 
 /// Flushes the acknowledged writes that no later flush of their client would reach.
 ///
@@ -112,8 +111,7 @@ public final class ClientWrites {
     private static Set<Node> flushedWith(Graph graph, Node top) {
         return Edges.reached(
                 Set.of(top),
-                node -> node.children().entrySet().stream()
-                        .filter(child -> !child.getKey().equals("backing"))
-                        .flatMap(child -> Stream.ofNullable(graph.target(child.getValue()))));
+                node -> node.children().entrySet(),
+                child -> child.getKey().equals("backing") ? null : graph.target(child.getValue()));
     }
 }

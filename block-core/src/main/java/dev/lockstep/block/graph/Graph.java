@@ -16,10 +16,12 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Predicate;
+import java.util.stream.Collectors;
 import org.jspecify.annotations.Nullable;
 
 /// The block graph: the named nodes of a process and the edges between them.
@@ -40,6 +42,7 @@ public final class Graph {
     private final ReentrantLock lock = new ReentrantLock();
 
     private final List<Node> nodes = new CopyOnWriteArrayList<>();
+    private final Map<String, Node> byName = new ConcurrentHashMap<>();
     private final Edges edges = new Edges();
     private final ImageLocks claims = new ImageLocks(edges);
     private final Set<Node> leftToUsers = new HashSet<>();
@@ -86,6 +89,7 @@ public final class Graph {
             } else {
                 nodes.set(nodes.indexOf(before), node);
             }
+            byName.put(node.name(), node);
             node.children().values().forEach(child -> edges.own(child, node));
         } finally {
             lock.unlock();
@@ -144,17 +148,20 @@ public final class Graph {
     /// Makes the nodes' image locks follow their users from now on. A node without users holds no lock.
     public void followUsers(Collection<Node> opened) {
         claims.follow(opened);
+        // A change acquires the locks when it redirects edges here, and no other process may get in between.
+        if (!isChangedByCaller()) {
+            claims.relax(Set.copyOf(opened));
+        }
+    }
+
+    /// Whether the calling thread has an open [Change].
+    public boolean isChangedByCaller() {
         lock.lock();
         try {
-            if (changes.isOwnedByCaller()) {
-                // The change acquires the locks when it redirects edges here, and no other process may get in
-                // between.
-                return;
-            }
+            return changes.isOwnedByCaller();
         } finally {
             lock.unlock();
         }
-        claims.relax(Set.copyOf(opened));
     }
 
     /// Drains and removes a root edge, whose user must have stopped issuing requests. A node that was left to its
@@ -185,7 +192,12 @@ public final class Graph {
         List<Gate> left = new ArrayList<>();
         lock.lock();
         try {
-            node.rename(node(name) == null ? name : node.name(), driver);
+            String old = node.name();
+            boolean isRenamed = byName.putIfAbsent(name, node) == null;
+            node.rename(isRenamed ? name : old, driver);
+            if (isRenamed) {
+                byName.remove(old, node);
+            }
             for (String role : unused) {
                 left.add(Objects.requireNonNull(node.children().get(role)));
                 node.removeChild(role);
@@ -230,10 +242,17 @@ public final class Graph {
 
     /// The node of this name, or null.
     public @Nullable Node node(String name) {
-        return nodes.stream()
-                .filter(node -> node.name().equals(name))
-                .findFirst()
-                .orElse(null);
+        return byName.get(name);
+    }
+
+    /// Whether a node is in this graph.
+    public boolean contains(Node node) {
+        return node.equals(node(node.name()));
+    }
+
+    /// The number of nodes.
+    public int size() {
+        return nodes.size();
     }
 
     /// The nodes, in the order in which they were added.
@@ -253,8 +272,7 @@ public final class Graph {
 
     /// Whether a root edge leads to the node or to one of its ancestors.
     public boolean isReached(Node node) {
-        Set<Node> above = edges.above(Set.of(node));
-        return edges.all().stream().anyMatch(use -> use.parent() == null && above.contains(use.target()));
+        return edges.reaching(Set.of(node)).stream().anyMatch(use -> use.parent() == null);
     }
 
     /// Whether `node` is `other` or an ancestor of it.
@@ -264,7 +282,7 @@ public final class Graph {
 
     /// Describes all current edges.
     public List<EdgeReport> edges() {
-        return AccessCheck.report(List.copyOf(edges.all()));
+        return edges.all().stream().map(new AccessCheck(edges)::report).toList();
     }
 
     /// Begins a change of the given nodes and drains all root edges above them. It waits for other changes of these
@@ -281,7 +299,7 @@ public final class Graph {
     /// stay as they are. Their users need not allow changes.
     public Change change(Duration timeout, Set<Node> touched, Set<Node> drained) throws BlockException {
         assert RequestScope.outside() : "a request changes the graph";
-        AccessCheck.checkTouched(edges.all(), touched);
+        new AccessCheck(edges).checkTouched(touched);
         Set<Node> all = new HashSet<>(touched);
         all.addAll(drained);
         Change change = reserve(timeout, all, use -> use.parent() == null);
@@ -311,6 +329,7 @@ public final class Graph {
             Node rejected = node(node.name());
             if (rejected != null && !rejected.equals(node) && edges.of(rejected).isEmpty()) {
                 nodes.set(nodes.indexOf(rejected), node);
+                byName.put(node.name(), node);
                 handOver(rejected, node);
             }
         } finally {
@@ -332,9 +351,7 @@ public final class Graph {
             if (!left.isEmpty()) {
                 throw EdgeInfo.refusal(node, left);
             }
-            nodes.remove(node);
-            claims.forget(node);
-            leftToUsers.remove(node);
+            unlist(node);
         } finally {
             lock.unlock();
         }
@@ -411,13 +428,18 @@ public final class Graph {
                     || !edges.of(use.target()).isEmpty()) {
                 return null;
             }
-            leftToUsers.remove(use.target());
-            nodes.remove(use.target());
-            claims.forget(use.target());
+            unlist(use.target());
             return use.target();
         } finally {
             lock.unlock();
         }
+    }
+
+    private void unlist(Node node) {
+        nodes.remove(node);
+        byName.remove(node.name(), node);
+        claims.forget(node);
+        leftToUsers.remove(node);
     }
 
     ImageLocks claims() {
@@ -429,8 +451,13 @@ public final class Graph {
     }
 
     /// The node and its descendants.
-    Set<Node> below(Node node) {
+    public Set<Node> below(Node node) {
         return edges.below(Set.of(node));
+    }
+
+    /// The node and its ancestors.
+    public Set<Node> above(Node node) {
+        return edges.above(Set.of(node));
     }
 
     /// Records that edges now lead to another node.
@@ -500,19 +527,16 @@ public final class Graph {
         try {
             changes.awaitOthersAbove(() -> edges.above(touched), deadline);
             for (Node node : touched) {
-                if (!nodes.contains(node)) {
+                if (!contains(node)) {
                     throw new BlockException(
                             Kind.GONE, "node '%s' was reopened or removed meanwhile: try again".formatted(node.name()));
                 }
             }
-            Set<Node> reserved = edges.above(touched);
-            Set<Gate> held = new HashSet<>();
-            for (EdgeInfo use : edges.all()) {
-                if (holds.test(use) && reserved.contains(use.target())) {
-                    held.add(use.gate());
-                }
-            }
-            Change change = new Change(this, reserved, held, deadline);
+            Set<Gate> held = edges.reaching(touched).stream()
+                    .filter(holds)
+                    .map(EdgeInfo::gate)
+                    .collect(Collectors.toCollection(HashSet::new));
+            Change change = new Change(this, edges.above(touched), held, deadline);
             changes.begin(change);
             return change;
         } finally {
@@ -521,7 +545,7 @@ public final class Graph {
     }
 
     private void checkPresent(Node node) {
-        if (!nodes.contains(node)) {
+        if (!contains(node)) {
             throw new IllegalArgumentException("'%s' is not in this graph".formatted(node.name()));
         }
     }

@@ -6,6 +6,7 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Collection;
 import java.util.Comparator;
+import java.util.HashMap;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
@@ -101,11 +102,12 @@ final class ImageLocks {
 
     private boolean claim(Set<Node> nodes) throws BlockException {
         // Top down: a node may have to write to its children before it releases its claim.
+        Map<Node, Integer> heights = new HashMap<>();
         List<Node> following = nodes.stream()
                 .filter(node -> node.bare() instanceof Claimable)
                 .filter(followers::contains)
-                .sorted(Comparator.comparingInt(
-                        node -> -edges.below(Set.of(node)).size()))
+                .sorted(Comparator.comparingInt(node -> -heights.computeIfAbsent(
+                        node, _ -> edges.below(Set.of(node)).size())))
                 .toList();
         boolean hasNewLock = false;
         for (Node node : following) {

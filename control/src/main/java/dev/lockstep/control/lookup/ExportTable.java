@@ -25,8 +25,11 @@ import java.io.IOException;
 import java.io.UncheckedIOException;
 import java.nio.ByteBuffer;
 import java.time.Duration;
+import java.util.Collections;
+import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.atomic.AtomicBoolean;
@@ -58,10 +61,11 @@ public final class ExportTable {
     /// Guards additions to `entries`, and the failures of their edges.
     private final ReentrantLock lock = new ReentrantLock();
 
-    private final List<Owned> entries = new CopyOnWriteArrayList<>();
+    /// By ID, the oldest first.
+    private final Map<String, Owned> entries = Collections.synchronizedMap(new LinkedHashMap<>());
 
     /// Exports of other servers, which commands report but do not change.
-    private final List<Entry> foreign = new CopyOnWriteArrayList<>();
+    private final Map<String, Entry> foreign = Collections.synchronizedMap(new LinkedHashMap<>());
 
     /// The first failure of a removal whose command had already returned.
     private final AtomicReference<@Nullable UncheckedIOException> unreported = new AtomicReference<>();
@@ -150,13 +154,13 @@ public final class ExportTable {
 
     /// Returns all exports, those of other servers first.
     public List<Entry> entries() {
-        return Stream.concat(foreign.stream(), entries.stream().map(Owned::entry))
+        return Stream.concat(List.copyOf(foreign.values()).stream(), ownEntries().stream())
                 .toList();
     }
 
     /// Returns the daemon's own exports of one type.
     public List<Entry> entries(String type) {
-        return entries.stream()
+        return owned().stream()
                 .map(Owned::entry)
                 .filter(entry -> entry.type.equals(type))
                 .toList();
@@ -164,21 +168,24 @@ public final class ExportTable {
 
     /// Adds an export of another NBD server to the list.
     public void list(String id, Gate edge, Export export) {
-        foreign.add(new Entry(id, NBD, edge, export));
+        foreign.put(id, new Entry(id, NBD, edge, export));
     }
 
     /// Removes an export of another server from the list.
     public void unlist(String id) {
-        foreign.removeIf(entry -> entry.id.equals(id));
+        foreign.remove(id);
     }
 
     /// Returns the export with this ID, or null.
     @Nullable
     public Entry find(String id) {
-        return entries().stream()
-                .filter(entry -> entry.id.equals(id))
-                .findFirst()
-                .orElse(null);
+        Owned owned = entries.get(id);
+        return foreign.getOrDefault(id, owned == null ? null : owned.entry);
+    }
+
+    /// Returns the number of the daemon's own exports.
+    public int size() {
+        return entries.size();
     }
 
     /// Fails if an export ID is already in use.
@@ -193,7 +200,7 @@ public final class ExportTable {
         lock.lock();
         try {
             checkFree(entry.id);
-            entries.add(new Owned(entry, endpoint, List.copyOf(bitmaps)));
+            entries.put(entry.id, new Owned(entry, endpoint, List.copyOf(bitmaps)));
         } finally {
             lock.unlock();
         }
@@ -201,19 +208,19 @@ public final class ExportTable {
 
     /// Returns whether one of the daemon's own exports of a node has a client.
     public boolean hasClients(Node node) {
-        return entries.stream().anyMatch(it -> node.equals(graph.target(it.entry.edge)) && it.endpoint.hasClients());
+        return owned().stream().anyMatch(it -> node.equals(graph.target(it.entry.edge)) && it.endpoint.hasClients());
     }
 
     /// Returns the IDs of the local processes that are connected to the exports of a node.
     public Stream<Integer> clientProcesses(Node node) {
-        return entries.stream()
+        return owned().stream()
                 .filter(it -> node.equals(graph.target(it.entry.edge)))
                 .flatMap(it -> it.endpoint.clientProcesses().stream());
     }
 
     /// Notifies the clients of every export whose size has changed.
     public void announceSizes() {
-        entries.forEach(owned -> owned.endpoint.announceSize());
+        owned().forEach(owned -> owned.endpoint.announceSize());
     }
 
     /// Removes an export.
@@ -221,18 +228,18 @@ public final class ExportTable {
     /// @param hard whether to disconnect its clients. The call then returns at once, and the export
     ///     is removed when their last requests have completed
     public void remove(String id, boolean hard) throws QmpException, InterruptedException {
-        if (foreign.stream().anyMatch(entry -> entry.id.equals(id))) {
+        if (foreign.containsKey(id)) {
             throw new QmpException(
                     "Export '%s' cannot be removed: it does not belong to the daemon's NBD server".formatted(id));
         }
-        Owned owned = entries.stream()
-                .filter(each -> each.entry.id.equals(id) && !each.entry.isEnding())
-                .findFirst()
-                .orElse(null);
-        if (owned != null && !hard && keepsClients(owned.endpoint)) {
+        Owned owned = entries.get(id);
+        if (owned == null || owned.entry.isEnding()) {
+            throw new QmpException("Export '%s' is not found".formatted(id));
+        }
+        if (!hard && keepsClients(owned.endpoint)) {
             throw new QmpException("export '%s' still in use".formatted(id));
         }
-        if (owned == null || !owned.entry.beginEnding()) {
+        if (!owned.entry.beginEnding()) {
             throw new QmpException("Export '%s' is not found".formatted(id));
         }
         if (owned.endpoint.hasClients()) {
@@ -255,7 +262,7 @@ public final class ExportTable {
 
     /// Returns the exports of a node, or of the nodes above it, to which clients are connected.
     public List<Entry> connectedTo(Node node) {
-        return entries.stream()
+        return owned().stream()
                 .filter(it ->
                         Stream.ofNullable(graph.target(it.entry.edge)).anyMatch(served -> graph.isAbove(served, node))
                                 && keepsClients(it.endpoint))
@@ -265,7 +272,7 @@ public final class ExportTable {
 
     /// Returns the edges of the exports that show a node, perhaps through filters, and have no clients.
     public List<Gate> idleEdgesOf(Node node) {
-        return entries.stream()
+        return owned().stream()
                 .filter(it -> Stream.ofNullable(graph.target(it.entry.edge))
                                 .anyMatch(served ->
                                         NodeNames.belowFilters(graph, served).equals(node))
@@ -277,7 +284,7 @@ public final class ExportTable {
     /// Makes some of the daemon's own exports serve no client until [#resume]. An NBD export rejects connections, and
     /// any other fails its requests. A client that has connected since the job's checks is disconnected.
     public void suspend(String job, Predicate<Entry> affected) {
-        for (Owned owned : entries) {
+        for (Owned owned : owned()) {
             if (affected.test(owned.entry)) {
                 owned.entry.jobs.add(job);
                 updateEdge(owned.entry);
@@ -322,7 +329,9 @@ public final class ExportTable {
 
     /// Disconnects the clients of an export, waits for their last requests, and removes it.
     public void end(Entry entry) {
-        entries.stream().filter(owned -> owned.entry.equals(entry)).forEach(this::end);
+        Optional.ofNullable(entries.get(entry.id))
+                .filter(owned -> owned.entry.equals(entry))
+                .ifPresent(this::end);
     }
 
     /// Ends several exports, even if the disks of some fail to close.
@@ -334,7 +343,11 @@ public final class ExportTable {
 
     /// Returns the daemon's own exports.
     public List<Entry> ownEntries() {
-        return entries.stream().map(Owned::entry).toList();
+        return owned().stream().map(Owned::entry).toList();
+    }
+
+    private List<Owned> owned() {
+        return List.copyOf(entries.values());
     }
 
     /// Ends all of the daemon's own exports.
@@ -356,7 +369,7 @@ public final class ExportTable {
             Thread.currentThread().interrupt();
             return;
         }
-        if (entries.remove(owned)) {
+        if (entries.remove(owned.entry.id, owned)) {
             owned.bitmaps.forEach(DirtyBitmap::release);
             try {
                 ClientWrites.disconnect(graph, owned.entry.edge);

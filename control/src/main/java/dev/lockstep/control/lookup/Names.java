@@ -1,6 +1,5 @@
 package dev.lockstep.control.lookup;
 
-import dev.lockstep.block.graph.EdgeReport;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
@@ -98,10 +97,8 @@ public record Names(Graph graph, ExportTable exports, Devices devices) {
     /// Returns the implicit filter that `block_set_io_throttle` inserted above a node, or null.
     @Nullable
     public Node throttleAbove(Node node) {
-        return graph.edges().stream()
-                .filter(edge -> edge.target().equals(node))
-                .map(EdgeReport::parent)
-                .filter(parent -> parent != null && isImplicitThrottle(parent))
+        return graph.above(node).stream()
+                .filter(it -> isImplicitThrottle(it) && node.equals(NodeNames.below(graph, it)))
                 .findFirst()
                 .orElse(null);
     }

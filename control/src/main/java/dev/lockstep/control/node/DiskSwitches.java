@@ -178,8 +178,8 @@ public final class DiskSwitches implements SwitchRecorder {
 
     /// Whether the switches of this disk are recorded.
     public boolean isRecorded(Node top) {
-        return disks.values().stream()
-                .anyMatch(disk -> disk.top().equals(image(top).name()));
+        String name = image(top).name();
+        return disks.values().stream().anyMatch(disk -> disk.top().equals(name));
     }
 
     /// Whether the start command finds this disk again after a switch.
@@ -207,6 +207,9 @@ public final class DiskSwitches implements SwitchRecorder {
     }
 
     private void recordImages(Set<Node> changed, Map<Node, Node> replaced) throws BlockException {
+        if (replaced.isEmpty() && changed.stream().allMatch(graph::contains)) {
+            return;
+        }
         Map<String, Disk> switched = new HashMap<>();
         List<Disk> written = new ArrayList<>();
         List<Disk> quorums = new ArrayList<>();
@@ -302,7 +305,7 @@ public final class DiskSwitches implements SwitchRecorder {
                         .anyMatch(step -> !image(step.getKey()).equals(image(step.getValue()))
                                 && (changed.contains(top)
                                         || image(step.getKey()).equals(top)))
-                || (changed.contains(top) && changed.stream().anyMatch(node -> !node.equals(graph.node(node.name()))));
+                || (changed.contains(top) && changed.stream().anyMatch(node -> !graph.contains(node)));
     }
 
     /// Writes the one record that makes a switch take effect.
@@ -409,22 +412,30 @@ public final class DiskSwitches implements SwitchRecorder {
 
     /// Whether an open disk reads from an image. The graph then decides who may use that image.
     private boolean isOpenPartOf(Disk disk, ImagePlace image) {
-        return graph.node(disk.top()) != null && disk.now().uses(image);
+        return disk.now().uses(image) && graph.node(disk.top()) != null;
     }
 
     /// If a node has the named image of a disk that is no longer served, the disk returns to it.
     private void returnTo(Node node) throws IOException {
+        if (disks.isEmpty()) {
+            return;
+        }
+        ImagePlace place = ImagePlace.of(locate(node));
         for (Map.Entry<String, Disk> each : disks.entrySet()) {
             Disk old = each.getValue();
-            Node top = graph.node(old.top());
-            if ((top == null || !(graph.isReached(top) || graph.isAbove(top, node)))
-                    && (holds(node, old.named()) || holds(node, old.now().place()))) {
+            if ((isSame(place, old.named()) || isSame(place, old.now().place())) && !isServed(old, node)) {
                 Disk disk = old.at(image(node).name(), describe(image(node), old.now(), false));
                 storeStart(disk);
                 QuorumNotes.of(graph, node).delete();
                 each.setValue(disk);
             }
         }
+    }
+
+    /// Whether a disk has a user, or reads from `node`.
+    private boolean isServed(Disk disk, Node node) {
+        Node top = graph.node(disk.top());
+        return top != null && (graph.isReached(top) || graph.isAbove(top, node));
     }
 
     /// Runs the replacement of a quorum's child, which gives the quorum a new name, and updates the records.
@@ -465,13 +476,12 @@ public final class DiskSwitches implements SwitchRecorder {
                 .filter(it -> it.top().equals(node.name()))
                 .findAny()
                 .orElse(null);
-        if (disk != null && !holds(node, disk.now().place())) {
+        if (disk != null && !isSame(ImagePlace.of(locate(node)), disk.now().place())) {
             disks.replaceAll((_, it) -> it.equals(disk) ? it.at("", it.now()) : it);
         }
     }
 
-    private boolean holds(Node node, ImagePlace image) {
-        ImagePlace place = ImagePlace.of(locate(node));
+    private static boolean isSame(ImagePlace place, ImagePlace image) {
         return place.name().equals(image.name()) && place.identity().equals(image.identity());
     }
 

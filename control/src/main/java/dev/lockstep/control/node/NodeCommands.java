@@ -1,7 +1,5 @@
 package dev.lockstep.control.node;
 
-import static java.util.stream.Collectors.toSet;
-
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.filter.FilterDevice;
@@ -37,6 +35,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Consumer;
 import java.util.regex.Pattern;
 import java.util.stream.Stream;
@@ -53,6 +52,9 @@ public final class NodeCommands {
 
     private static final Pattern NAME = Pattern.compile("[A-Za-z][A-Za-z0-9._-]{0,30}");
 
+    /// A large graph is swept for closed nodes only so often that each opening or closing pays for this many.
+    private static final int SWEPT_PER_CALL = 32;
+
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.daemon");
 
     private final Names names;
@@ -64,6 +66,8 @@ public final class NodeCommands {
 
     /// The options with which each node was opened, by node name.
     private final Map<String, Options> opened = new ConcurrentHashMap<>();
+
+    private final AtomicInteger callsSinceSweep = new AtomicInteger();
 
     /// The nodes that the monitor owns. It removes no others.
     private final Set<String> owned = ConcurrentHashMap.newKeySet();
@@ -214,7 +218,8 @@ public final class NodeCommands {
 
     /// Returns whether any node's options refer to an object.
     public boolean usesObject(String object) {
-        return opened.values().stream().anyMatch(options -> mentions(options, object));
+        return graph.nodes().stream()
+                .anyMatch(node -> mentions(opened.getOrDefault(node.name(), Options.EMPTY), object));
     }
 
     private static boolean mentions(Options options, String object) {
@@ -259,14 +264,17 @@ public final class NodeCommands {
 
     /// Opens a node that has no owner yet.
     public Node open(Options options) throws BlockException {
-        Set<String> present = graph.nodes().stream().map(Node::name).collect(toSet());
-        Node root = openNodes(options);
-        graph.nodes().stream().filter(node -> !present.contains(node.name())).forEach(switches::opened);
+        Opened found = drivers.open(graph, options, Inherited.NOTHING);
+        Node root = leaveToGraph(found);
+        found.options().keySet().forEach(switches::opened);
         return root;
     }
 
     private Node openNodes(Options options) throws BlockException {
-        Opened found = drivers.open(graph, options, Inherited.NOTHING);
+        return leaveToGraph(drivers.open(graph, options, Inherited.NOTHING));
+    }
+
+    private Node leaveToGraph(Opened found) {
         OpenImage.warnOfGuesses(found);
         Node root = found.root();
         found.leaveToGraph();
@@ -277,6 +285,10 @@ public final class NodeCommands {
 
     /// Drops the options of the nodes that have closed. Other threads may describe new nodes meanwhile.
     public void forgetClosed() {
+        if (callsSinceSweep.incrementAndGet() * SWEPT_PER_CALL < opened.size()) {
+            return;
+        }
+        callsSinceSweep.set(0);
         Set<String> closed = new HashSet<>(opened.keySet());
         graph.nodes().forEach(node -> closed.remove(node.name()));
         closed.forEach(opened::remove);

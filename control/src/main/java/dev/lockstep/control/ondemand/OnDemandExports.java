@@ -26,6 +26,7 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import java.util.Set;
 import java.util.TreeMap;
 import java.util.concurrent.ConcurrentHashMap;
@@ -60,7 +61,7 @@ public final class OnDemandExports implements Exports, Closeable {
     /// The IDs of the open instances in the monitor.
     private final Set<String> ids = ConcurrentHashMap.newKeySet();
 
-    /// The top node of each open disk, by its key. A job keeps it open after its last client has left.
+    /// The top node of each disk that a job has kept open after its last client has left, by the disk's key.
     private final Map<Object, Node> nodes = new ConcurrentHashMap<>();
 
     /// Each releases the instances of one call of [#hold].
@@ -197,6 +198,7 @@ public final class OnDemandExports implements Exports, Closeable {
         volatile String failure = "its image does not respond; check its drive or server";
 
         private String id = "";
+        private @Nullable Node top;
 
         Instance(DiskSource.Disk disk) {
             this.disk = disk;
@@ -220,10 +222,10 @@ public final class OnDemandExports implements Exports, Closeable {
                     boolean _ = await(previous.closed, Long.MAX_VALUE);
                 }
                 Node node = nodes.get(disk.key());
-                Gate root = node != null && isOpen(node)
+                Gate root = node != null && graph.contains(node)
                         ? graph.connect(node, node.device().capabilities().readOnly())
                         : FileCalls.call(disk.opening());
-                nodes.compute(disk.key(), (_, old) -> old != null && isOpen(old) ? old : graph.target(root));
+                top = node != null && graph.contains(node) ? node : graph.target(root);
                 // After a snapshot or a mirror's pivot, the next opening would find an outdated image.
                 graph.allow(root, Access.Changes.FILTERS);
                 Export made = settings.export(name, root);
@@ -261,17 +263,14 @@ public final class OnDemandExports implements Exports, Closeable {
                 closeFailure = new IOException(message.formatted(id, e.getMessage()), e);
                 log.error(disk.id(), message.formatted(id, e.getMessage()));
             } finally {
-                nodes.values().removeIf(node -> !isOpen(node));
+                Optional.ofNullable(top).ifPresent(node -> nodes.put(disk.key(), node));
+                nodes.values().removeIf(node -> !graph.contains(node));
                 ids.remove(id);
                 instances.remove(this);
                 newest.remove(disk.key(), this);
                 closed.countDown();
             }
         }
-    }
-
-    private boolean isOpen(Node node) {
-        return node.equals(graph.node(node.name()));
     }
 
     private void warn(String id, String cause) {

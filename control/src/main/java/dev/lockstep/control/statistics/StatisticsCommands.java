@@ -23,7 +23,10 @@ import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpException;
 import java.time.Duration;
 import java.util.Collections;
+import java.util.HashMap;
 import java.util.List;
+import java.util.Map;
+import java.util.Set;
 import java.util.function.BiConsumer;
 import org.jspecify.annotations.Nullable;
 import tools.jackson.databind.node.ArrayNode;
@@ -116,33 +119,36 @@ public final class StatisticsCommands {
 
     private ArrayNode disks() throws BlockException {
         ArrayNode all = Json.array();
+        NodeReport report = nodes.report();
+        Map<Node, ObjectNode> described = new HashMap<>();
         for (Devices.Device device : names.devices().all()) {
-            all.add(disk(device.id(), device.edge()).put("qdev", device.id()));
+            all.add(disk(device.id(), device.edge(), report, described).put("qdev", device.id()));
         }
         for (ExportTable.Entry export : names.exports().entries()) {
-            all.add(disk(export.id(), export.edge()));
+            all.add(disk(export.id(), export.edge(), report, described));
         }
         return all;
     }
 
-    private ObjectNode disk(String device, @Nullable Gate edge) throws BlockException {
+    /// @param described the nodes of the earlier disks, which may be shared
+    private ObjectNode disk(String device, @Nullable Gate edge, NodeReport report, Map<Node, ObjectNode> described)
+            throws BlockException {
         ObjectNode disk = Json.object()
                 .put("device", device)
                 .put("type", "unknown")
                 .put("removable", false)
                 .put("locked", false);
         Node node = names.disk(edge);
-        if (node != null) {
-            NodeReport report = nodes.report();
+        if (node != null && !described.containsKey(node)) {
             ObjectNode inserted = report.json(node, false);
             Node throttle = names.throttleAbove(node);
             if (throttle != null && throttle.bare() instanceof ThrottleDevice limiter) {
                 ThrottleReport.add(
                         inserted, report.text(throttle, "throttle-group", limiter.description()), limiter.limits());
             }
-            disk.set("inserted", inserted);
+            described.put(node, inserted);
         }
-        return disk;
+        return node == null ? disk : disk.set("inserted", described.get(node));
     }
 
     private ArrayNode ofDisks() {
@@ -222,10 +228,8 @@ public final class StatisticsCommands {
     private Duration ioTimeout(Gate export) {
         Node top = names.graph().target(export);
         Duration longest = QuorumSettings.IO_TIMEOUT_DEFAULT;
-        for (Node node : names.graph().nodes()) {
-            if (top != null
-                    && node.bare() instanceof Redundant quorum
-                    && names.graph().isAbove(top, node)) {
+        for (Node node : top == null ? Set.<Node>of() : names.graph().below(top)) {
+            if (node.bare() instanceof Redundant quorum) {
                 longest = Collections.max(List.of(longest, quorum.childTimeout()));
             }
         }

@@ -24,10 +24,8 @@ public final class WritePath {
 
     /// Returns the default description of an NBD export of a node.
     public static String describeExport(Graph graph, Node exported) {
-        boolean isGuestDisk = graph.nodes().stream()
-                .anyMatch(node -> node.bare() instanceof ReplicationDevice device
-                        && device.mode() == Mode.SECONDARY
-                        && graph.isAbove(exported, node));
+        boolean isGuestDisk = graph.below(exported).stream()
+                .anyMatch(node -> node.bare() instanceof ReplicationDevice device && device.mode() == Mode.SECONDARY);
         return isGuestDisk ? GUEST_DISK : "";
     }
 
