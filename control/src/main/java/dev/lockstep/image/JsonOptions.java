@@ -6,7 +6,6 @@ import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.util.ArrayList;
 import java.util.List;
-import java.util.Map;
 import tools.jackson.databind.JsonNode;
 import tools.jackson.databind.node.ArrayNode;
 import tools.jackson.databind.node.BooleanNode;
@@ -23,6 +22,7 @@ public final class JsonOptions {
     ///
     /// @throws IllegalArgumentException if it is not a JSON object
     public static Options parse(String text) {
+        Json.checkValueCount(text);
         try {
             return of(Json.parse(text));
         } catch (IOException e) {
@@ -39,11 +39,9 @@ public final class JsonOptions {
         if (!json.isObject()) {
             throw new IllegalArgumentException("'%s' is not a JSON object".formatted(json));
         }
-        Options tree = Options.EMPTY;
-        for (Map.Entry<String, JsonNode> property : json.properties()) {
-            tree = tree.with(property.getKey(), value(property.getValue()));
-        }
-        return tree;
+        Options.Builder tree = new Options.Builder(Options.EMPTY);
+        json.forEachEntry((key, value) -> tree.put(key, value(value)));
+        return tree.build();
     }
 
     /// Serializes a tree so that [#parse] restores it.

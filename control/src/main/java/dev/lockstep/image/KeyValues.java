@@ -1,6 +1,8 @@
 package dev.lockstep.image;
 
+import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
+import dev.lockstep.qmp.Json;
 import java.util.ArrayList;
 import java.util.List;
 
@@ -22,22 +24,23 @@ public final class KeyValues {
     ///
     /// @throws IllegalArgumentException if it is invalid
     public static Options parse(String text, String firstKey) {
-        Options tree = Options.EMPTY;
+        Json.checkValueCount(text);
+        Options.Builder tree = new Options.Builder(Options.EMPTY);
         String impliedKey = firstKey;
         for (String part : parts(text)) {
             int equals = part.indexOf('=');
             if (equals >= 0) {
-                tree = tree.with(part.substring(0, equals), part.substring(equals + 1));
+                tree.put(part.substring(0, equals), new Option.Text(part.substring(equals + 1)));
             } else if (!impliedKey.isEmpty()) {
-                tree = tree.with(impliedKey, part);
+                tree.put(impliedKey, new Option.Text(part));
             } else if (part.startsWith(NOT)) {
-                tree = tree.with(part.substring(NOT.length()), "off");
+                tree.put(part.substring(NOT.length()), new Option.Text("off"));
             } else {
-                tree = tree.with(part, "on");
+                tree.put(part, new Option.Text("on"));
             }
             impliedKey = "";
         }
-        return tree;
+        return tree.build();
     }
 
     private static List<String> parts(String text) {

@@ -1,5 +1,6 @@
 package dev.lockstep.qmp;
 
+import dev.lockstep.block.Budgets;
 import java.io.IOException;
 import java.util.Map;
 import tools.jackson.core.JacksonException;
@@ -96,6 +97,19 @@ public final class Json {
             return Mapper.MAPPER.readTree(text);
         } catch (JacksonException e) {
             throw new IOException(e.getOriginalMessage(), e);
+        }
+    }
+
+    /// Checks the size of a command or an option before it is parsed. Each comma, dot and opening bracket counts as a
+    /// value.
+    ///
+    /// @throws IllegalArgumentException if the values could fill the heap
+    public static void checkValueCount(String text) {
+        if (text.length() > Budgets.OPTION_VALUES
+                && text.chars().filter(it -> ",.{[".indexOf(it) >= 0).count() > Budgets.OPTION_VALUES) {
+            throw new IllegalArgumentException(
+                    "a command or option can have at most %d keys and list items; split it, or give the process more memory"
+                            .formatted(Budgets.OPTION_VALUES));
         }
     }
 

@@ -3,6 +3,7 @@ package dev.lockstep.qmp;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.channels.ReadableByteChannel;
+import java.nio.charset.StandardCharsets;
 import java.util.Arrays;
 import org.jspecify.annotations.Nullable;
 import tools.jackson.databind.JsonNode;
@@ -42,6 +43,7 @@ final class JsonStream {
 
     private final ReadableByteChannel channel;
     private final int documentBytesMax;
+    private final boolean readsCommands;
     private final ByteBuffer input = ByteBuffer.allocate(READ_BYTES).flip();
     private byte[] document = new byte[FIRST_BYTES];
     private int length;
@@ -49,7 +51,9 @@ final class JsonStream {
     private int depth;
     private int quote;
 
-    JsonStream(ReadableByteChannel channel, int documentBytesMax) {
+    /// @param readsCommands whether the number of values is limited. A reply can have any number
+    JsonStream(ReadableByteChannel channel, int documentBytesMax, boolean readsCommands) {
+        this.readsCommands = readsCommands;
         this.channel = channel;
         this.documentBytesMax = documentBytesMax;
     }
@@ -181,8 +185,11 @@ final class JsonStream {
 
     private Item finish() {
         try {
+            if (readsCommands) {
+                Json.checkValueCount(new String(document, 0, length, StandardCharsets.ISO_8859_1));
+            }
             return new Item.Document(Json.parse(document, length));
-        } catch (IOException e) {
+        } catch (IOException | IllegalArgumentException e) {
             return new Item.Malformed(String.valueOf(e.getMessage()));
         } finally {
             reset(State.BETWEEN);

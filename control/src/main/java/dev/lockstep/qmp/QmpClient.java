@@ -84,7 +84,7 @@ public final class QmpClient implements AutoCloseable {
         byte[] line =
                 Json.line(Json.object().put("execute", QmpServer.NEGOTIATE).put(ID, 1));
         try (ReadableByteChannel channel = Channels.newChannel(new ByteArrayInputStream(line))) {
-            Object _ = new JsonStream(channel, MESSAGE_BYTES_MAX).next();
+            Object _ = new JsonStream(channel, MESSAGE_BYTES_MAX, false).next();
         } catch (IOException e) {
             throw new IllegalStateException("it reads from memory", e);
         }
@@ -288,7 +288,7 @@ public final class QmpClient implements AutoCloseable {
 
     private void read() {
         try {
-            JsonStream stream = new JsonStream(channel, MESSAGE_BYTES_MAX);
+            JsonStream stream = new JsonStream(channel, MESSAGE_BYTES_MAX, false);
             boolean open = true;
             while (open) {
                 open = accept(stream.next());

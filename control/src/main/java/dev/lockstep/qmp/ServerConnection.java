@@ -58,7 +58,7 @@ final class ServerConnection implements Caller {
                 virtual ? Thread.ofVirtual() : Thread.ofPlatform().daemon();
         boolean _ = outbox.offer(server.greeting());
         threads.name("qmp-write " + description).start(this::write);
-        threads.name("qmp-read " + description).start(() -> read(new JsonStream(channel, COMMAND_BYTES_MAX)));
+        threads.name("qmp-read " + description).start(() -> read(new JsonStream(channel, COMMAND_BYTES_MAX, true)));
     }
 
     /// Returns the connection's sequence number on its server.
@@ -272,7 +272,7 @@ final class ServerConnection implements Caller {
             return error(e);
         } catch (IOException e) {
             return error(new QmpException(String.valueOf(e.getMessage())));
-        } catch (RuntimeException e) {
+        } catch (RuntimeException | VirtualMachineError e) {
             // The arguments may hold a key or a password.
             LOG.error("{}: the command {} failed unexpectedly", description, document.path("execute"), e);
             return error(new QmpException("internal error: " + e));

@@ -174,7 +174,7 @@ class LastEventTest {
         Future<QmpClient> client =
                 executor.submit(() -> QmpClient.negotiate(address, channel, TIMEOUT, false, null, new Recorder()));
         send("{\"QMP\":{}}");
-        assertNotNull(new JsonStream(peer, 1024).next());
+        assertNotNull(new JsonStream(peer, 1024, false).next());
         send("{\"return\":{},\"id\":1}");
         return client.get();
     }

@@ -2,18 +2,20 @@ package dev.lockstep.block.bitmap;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.HeapSpace;
 import dev.lockstep.block.bitmap.DirtyBitmap.Marks;
 import dev.lockstep.block.bitmap.DirtyBitmap.State;
 import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
-import java.util.LinkedHashMap;
+import java.util.Comparator;
+import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.stream.Collectors;
-import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// The dirty bitmaps of an open disk. Edits require that no request is in flight, and stay in memory until the
@@ -32,10 +34,21 @@ public final class DirtyBitmaps {
     private final long defaultGranularity;
     private final @Nullable BitmapKeeper keeper;
     private volatile long size;
-    private volatile List<DirtyBitmap> bitmaps = List.of();
+    private final Map<String, Listed> byName = new ConcurrentHashMap<>();
 
-    /// The enabled bitmaps, for the write path.
-    private volatile DirtyBitmap[] recording = {};
+    /// The number of bitmaps that have ever been listed.
+    private long listed;
+
+    private int persistentCount;
+
+    /// The enabled bitmaps. Guarded by this object's monitor.
+    private final Set<DirtyBitmap> recording = new LinkedHashSet<>();
+
+    /// What `recording` would take if all bits were set.
+    private long recordingBytes;
+
+    /// A copy of `recording` for the write path; null from an edit until the next write, unless it is empty.
+    private volatile DirtyBitmap @Nullable [] marked = {};
 
     /// Null unless the recording bitmaps could exceed [#RECORDING_BYTES_MAX].
     private volatile @Nullable MarkBudget budget;
@@ -49,8 +62,11 @@ public final class DirtyBitmaps {
     /// Whether the disk was written since the bitmaps were stored.
     private volatile boolean begun;
 
-    /// Whether a bitmap was edited since they were stored.
+    /// Whether a persistent bitmap was edited since they were stored.
     private volatile boolean edited;
+
+    /// @param place orders the bitmaps by age
+    private record Listed(long place, DirtyBitmap bitmap) {}
 
     /// Creates an empty set.
     ///
@@ -80,15 +96,16 @@ public final class DirtyBitmaps {
 
     /// All bitmaps, oldest first.
     public List<DirtyBitmap> all() {
-        return bitmaps;
+        return byName.values().stream()
+                .sorted(Comparator.comparingLong(Listed::place))
+                .map(Listed::bitmap)
+                .toList();
     }
 
     /// The bitmap of this name, or null.
     public @Nullable DirtyBitmap find(String name) {
-        return bitmaps.stream()
-                .filter(each -> each.name().equals(name))
-                .findFirst()
-                .orElse(null);
+        Listed found = byName.get(name);
+        return found == null ? null : found.bitmap();
     }
 
     /// The bitmap of this name.
@@ -103,19 +120,28 @@ public final class DirtyBitmaps {
     /// Marks a range that has been or may be written.
     public void mark(long offset, long length) {
         if (length > 0) {
+            DirtyBitmap[] known = marked;
+            DirtyBitmap[] enabled = known == null ? copyRecording() : known;
             MarkBudget limit = budget;
             if (limit != null) {
-                limit.reserve(recording);
+                limit.reserve(enabled);
             }
-            for (DirtyBitmap bitmap : recording) {
+            for (DirtyBitmap bitmap : enabled) {
                 bitmap.mark(offset, length);
             }
         }
     }
 
+    private synchronized DirtyBitmap[] copyRecording() {
+        DirtyBitmap[] copy = recording.toArray(DirtyBitmap[]::new);
+        marked = copy;
+        return copy;
+    }
+
     /// Whether writes have to be marked.
     public boolean isRecording() {
-        return recording.length > 0;
+        DirtyBitmap[] known = marked;
+        return known == null || known.length > 0;
     }
 
     /// Whether a write may proceed without calling [#beforeWrite].
@@ -180,13 +206,11 @@ public final class DirtyBitmaps {
                         && unitBits <= DirtyBitmap.GRANULARITY_BITS_MAX,
                 "the granularity must be a power of two from 512 to 2G, not %d".formatted(unit));
         if (persistent) {
-            keeper(name).checkAddition(unitBits, (int)
-                    bitmaps.stream().filter(DirtyBitmap::isPersistent).count());
+            keeper(name).checkAddition(unitBits, persistentCount);
         }
-        checkMemory(bytes(Stream.of(recording)) + bytes(unitBits));
-        List<DirtyBitmap> all = new ArrayList<>(bitmaps);
-        all.add(DirtyBitmap.fresh(name, unitBits, size, persistent));
-        put(all);
+        checkMemory(unitBits);
+        HeapSpace.admit(byName.size(), "the bitmap '%s'".formatted(name));
+        list(name, new Listed(listed++, DirtyBitmap.fresh(name, unitBits, size, persistent)));
     }
 
     /// Removes a bitmap, even if it is inconsistent.
@@ -195,7 +219,7 @@ public final class DirtyBitmaps {
         if (gone.isBusy()) {
             throw gone.busy();
         }
-        put(bitmaps.stream().filter(each -> !each.equals(gone)).toList());
+        list(name, null);
     }
 
     /// Clears all bits of a bitmap.
@@ -209,7 +233,7 @@ public final class DirtyBitmaps {
     public void enable(String name, boolean enabled) throws BlockException {
         DirtyBitmap bitmap = editable(name);
         if (enabled && !bitmap.isEnabled()) {
-            checkMemory(bytes(Stream.of(recording)) + bytes(bitmap.granularityBits()));
+            checkMemory(bitmap.granularityBits());
         }
         edit(bitmap, new State(bitmap.state().marks(), enabled, null));
     }
@@ -257,13 +281,16 @@ public final class DirtyBitmaps {
         return size;
     }
 
-    /// Returns an action that rolls back all later edits.
-    public Runnable undoing() {
-        Map<DirtyBitmap, State> before = new LinkedHashMap<>();
-        bitmaps.forEach(bitmap -> before.put(bitmap, bitmap.state()));
+    /// Returns an action that rolls back all later edits of the bitmap with this name, including its addition.
+    public Runnable undoing(String name) {
+        Listed before = byName.get(name);
+        if (before == null) {
+            return () -> list(name, null);
+        }
+        State state = before.bitmap().state();
         return () -> {
-            before.forEach(DirtyBitmap::replace);
-            put(List.copyOf(before.keySet()));
+            before.bitmap().replace(state);
+            list(name, before);
         };
     }
 
@@ -273,13 +300,14 @@ public final class DirtyBitmaps {
         if (bytes != size) {
             long before = size;
             size = bytes;
+            List<DirtyBitmap> bitmaps = all();
             bitmaps.forEach(bitmap -> bitmap.resize(bytes));
             put(bitmaps);
             // A bitmap that is newer than the shrink may be merged with an older one.
             long largest =
                     bitmaps.stream().mapToLong(DirtyBitmap::shrunkFrom).max().orElse(0);
             long erased = Math.min(bytes, largest) - before;
-            for (DirtyBitmap bitmap : recording) {
+            for (DirtyBitmap bitmap : copyRecording()) {
                 if (erased > 0) {
                     bitmap.mark(before, erased);
                 } else if (bytes < before) {
@@ -292,13 +320,13 @@ public final class DirtyBitmaps {
     /// Takes over the bitmaps of the same disk after a reopen. The persistent ones must have been stored.
     public void succeed(DirtyBitmaps before) {
         List<DirtyBitmap> all = new ArrayList<>();
-        for (DirtyBitmap old : before.bitmaps) {
+        for (DirtyBitmap old : before.all()) {
             if (!old.isPersistent() || old.continues(find(old.name()))) {
                 all.add(old);
             }
         }
         Set<String> known = all.stream().map(DirtyBitmap::name).collect(Collectors.toSet());
-        bitmaps.stream().filter(each -> !known.contains(each.name())).forEach(all::add);
+        all().stream().filter(each -> !known.contains(each.name())).forEach(all::add);
         put(all);
     }
 
@@ -313,28 +341,59 @@ public final class DirtyBitmaps {
 
     private void edit(DirtyBitmap bitmap, State state) {
         bitmap.replace(state);
-        put(bitmaps);
+        list(bitmap.name(), byName.get(bitmap.name()));
     }
 
-    private void put(List<DirtyBitmap> all) {
-        bitmaps = List.copyOf(all);
-        recording = all.stream().filter(DirtyBitmap::isRecording).toArray(DirtyBitmap[]::new);
-        budget = bytes(Stream.of(recording)) > RECORDING_BYTES_MAX
+    /// Adds or replaces the bitmap of a name, or removes it if `now` is null.
+    private synchronized void list(String name, @Nullable Listed now) {
+        Listed old = now == null ? byName.remove(name) : byName.put(name, now);
+        if (old != null) {
+            persistentCount -= old.bitmap().isPersistent() ? 1 : 0;
+            recordingBytes -=
+                    recording.remove(old.bitmap()) ? bytes(old.bitmap().granularityBits()) : 0;
+            edited |= old.bitmap().isPersistent();
+        }
+        if (now != null) {
+            count(now.bitmap());
+            edited |= now.bitmap().isPersistent();
+        }
+        publish();
+    }
+
+    /// Replaces all bitmaps.
+    private synchronized void put(List<DirtyBitmap> all) {
+        byName.keySet().retainAll(all.stream().map(DirtyBitmap::name).collect(Collectors.toSet()));
+        recording.clear();
+        recordingBytes = 0;
+        persistentCount = 0;
+        for (DirtyBitmap bitmap : all) {
+            byName.put(bitmap.name(), new Listed(listed++, bitmap));
+            count(bitmap);
+        }
+        edited = true;
+        publish();
+    }
+
+    private void count(DirtyBitmap bitmap) {
+        persistentCount += bitmap.isPersistent() ? 1 : 0;
+        recordingBytes += bitmap.isRecording() && recording.add(bitmap) ? bytes(bitmap.granularityBits()) : 0;
+    }
+
+    /// Makes the write path follow an edit.
+    private void publish() {
+        marked = recording.isEmpty() ? new DirtyBitmap[0] : null;
+        budget = recordingBytes > RECORDING_BYTES_MAX
                 ? new MarkBudget(disk, Runtime.getRuntime().maxMemory() / 2)
                 : null;
         ready = false;
-        edited = true;
-    }
-
-    private long bytes(Stream<DirtyBitmap> all) {
-        return all.mapToLong(each -> bytes(each.granularityBits())).sum();
     }
 
     private long bytes(int granularityBits) {
         return DirtyBitmap.count(size, granularityBits) / Byte.SIZE;
     }
 
-    private void checkMemory(long bytes) throws BlockException {
+    private void checkMemory(int addedGranularityBits) throws BlockException {
+        long bytes = recordingBytes + bytes(addedGranularityBits);
         if (bytes > RECORDING_BYTES_MAX) {
             throw new BlockException(
                     Kind.UNSUPPORTED,

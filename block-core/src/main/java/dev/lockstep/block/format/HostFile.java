@@ -9,6 +9,7 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.BufferPool;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.ExtentLimit;
+import dev.lockstep.block.HeapSpace;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.graph.Gate;
@@ -273,6 +274,7 @@ public final class HostFile {
         if (offset < 0 || offset > file.size()) {
             throw corrupt("the %s at 0x%x lies outside of the file".formatted(name, offset));
         }
+        HeapSpace.requireForTable((long) entries * Long.BYTES, name, description());
         long[] table = new long[entries];
         ByteBuffer bytes = TABLE_BUFFERS.take(Math.min(entries, TABLE_STEP_ENTRIES) * Long.BYTES);
         try {

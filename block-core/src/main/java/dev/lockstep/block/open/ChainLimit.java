@@ -5,6 +5,9 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
+import java.util.Set;
+import java.util.stream.Collectors;
+import java.util.stream.Stream;
 
 /// The limit on the length of a backing chain, which applies both when a chain is opened and when
 /// it grows.
@@ -42,5 +45,21 @@ public final class ChainLimit {
             node = next == null ? null : graph.target(next);
         }
         check(images);
+    }
+
+    /// Fails if a further filter or format on top of `child` would take more stack than the longest chain.
+    static void checkDepthAbove(Graph graph, Node child) throws BlockException {
+        int depth = 0;
+        for (Set<Node> level = Set.of(child); !level.isEmpty(); ) {
+            if (++depth == 2 * IMAGES_MAX) {
+                throw new BlockException(
+                        Kind.INVALID,
+                        "cannot add a node above '%s': at most %d can be stacked".formatted(child.name(), depth));
+            }
+            level = level.stream()
+                    .flatMap(node -> node.children().values().stream())
+                    .flatMap(edge -> Stream.ofNullable(graph.target(edge)))
+                    .collect(Collectors.toSet());
+        }
     }
 }

@@ -7,6 +7,7 @@ import dev.lockstep.block.graph.Access.Sharing;
 import dev.lockstep.block.graph.Permissions;
 import dev.lockstep.block.open.ImpliedEdge.Role;
 import dev.lockstep.block.open.Inherited.DetectZeroes;
+import dev.lockstep.block.quorum.QuorumDevice;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.List;
@@ -172,6 +173,9 @@ public final class NodeOptions extends OptionReader {
     /// @param isCompared whether every read compares several of them
     List<QuorumEdge> copies(String key, boolean repairs, boolean isCompared) throws BlockException {
         List<Option> items = items(key, "devices");
+        if (items.size() > QuorumDevice.CHILDREN_MAX) {
+            throw invalid("a quorum can have at most %d children".formatted(QuorumDevice.CHILDREN_MAX));
+        }
         Inherited inherited = common.inheritable().forChild().withReadOnly(common.readOnly() && !repairs);
         var access = new Access(inherited.readOnly(), repairs ? Sharing.NOBODY : Sharing.USERS_ALONE);
         QuorumParent.Reader reader = (child, role) -> target(child, role, inherited);

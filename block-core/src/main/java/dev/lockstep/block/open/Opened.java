@@ -4,6 +4,7 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Capabilities.Support;
+import dev.lockstep.block.HeapSpace;
 import dev.lockstep.block.filter.detectzeroes.DetectZeroesDevice;
 import dev.lockstep.block.filter.probe.ImageFormat;
 import dev.lockstep.block.filter.probe.ProbedDevice;
@@ -20,6 +21,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Set;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// The nodes that were opened from one options tree.
@@ -101,8 +103,8 @@ public final class Opened implements AutoCloseable {
     public void leaveToGraph() {
         nodes.stream().filter(node -> !node.equals(root())).forEach(graph::leaveToUsers);
         // The options also list the children of quorums.
-        graph.followUsers(graph.nodes().stream()
-                .filter(it -> nodes.contains(it) || options.containsKey(it))
+        graph.followUsers(Stream.concat(nodes.stream(), options.keySet().stream())
+                .filter(graph::contains)
                 .toList());
         nodes.clear();
     }
@@ -124,7 +126,7 @@ public final class Opened implements AutoCloseable {
                 graph.remove(nodes.getLast());
             } catch (BlockException e) {
                 failure = failure == null ? e : failure;
-                if (graph.nodes().contains(nodes.getLast())) {
+                if (graph.contains(nodes.getLast())) {
                     break;
                 }
             }
@@ -188,6 +190,10 @@ public final class Opened implements AutoCloseable {
     }
 
     private Node addKnown(Plan.Known plan) throws BlockException {
+        if (!graph.isChangedByCaller()) {
+            // A reopen has freed what it takes, and its rollback must not fail.
+            HeapSpace.admit(graph.size(), "another image or node");
+        }
         Map<String, Gate> gates = new LinkedHashMap<>();
         boolean added = false;
         int below = -1;
@@ -200,6 +206,8 @@ public final class Opened implements AutoCloseable {
                 Node target = target(edge);
                 if (edge.role().equals("backing")) {
                     ChainLimit.checkAbove(graph, target);
+                } else if (edge.target() instanceof Edge.Named) {
+                    ChainLimit.checkDepthAbove(graph, target);
                 }
                 Gate gate = graph.connect(target, user, edge.role(), edge.access());
                 gates.put(edge.role(), gate);

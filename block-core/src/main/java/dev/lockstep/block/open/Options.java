@@ -1,7 +1,9 @@
 package dev.lockstep.block.open;
 
 import java.util.Collections;
+import java.util.HashMap;
 import java.util.LinkedHashMap;
+import java.util.List;
 import java.util.Map;
 import org.jspecify.annotations.Nullable;
 
@@ -47,7 +49,7 @@ public record Options(Map<String, Option> values) implements Option {
     ///
     /// @throws IllegalArgumentException if the key is invalid or a prefix of it is not a subtree
     public Options with(String key, Option value) {
-        return with(key, key, value, DEPTH_MAX);
+        return new Builder(this).put(key, value).build();
     }
 
     /// Returns a copy without a top-level key.
@@ -57,24 +59,44 @@ public record Options(Map<String, Option> values) implements Option {
         return new Options(fewer);
     }
 
-    private Options with(String whole, String key, Option value, int depthLeft) {
-        int dot = key.indexOf('.');
-        String name = dot < 0 ? key : key.substring(0, dot);
-        if (name.isEmpty() || depthLeft == 0) {
-            throw new IllegalArgumentException(
-                    "'%s' is not a valid key: separate names with single dots".formatted(whole));
+    /// Sets many keys in linear time.
+    public static final class Builder {
+        /// A name in `subtrees` has an outdated value here, which keeps its place in the order.
+        private final Map<String, Option> values;
+
+        private final Map<String, Builder> subtrees = new HashMap<>();
+
+        /// Begins with a copy of a tree.
+        public Builder(Options start) {
+            values = new LinkedHashMap<>(start.values);
         }
-        Map<String, Option> more = new LinkedHashMap<>(values);
-        if (dot < 0) {
-            more.put(name, value);
-            return new Options(more);
+
+        /// Sets a dotted key.
+        ///
+        /// @throws IllegalArgumentException if the key is invalid or a prefix of it is not a subtree
+        public Builder put(String key, Option value) {
+            List<String> names = List.of(key.split("\\.", -1));
+            if (names.contains("") || names.size() > DEPTH_MAX) {
+                throw new IllegalArgumentException(
+                        "'%s' is not a valid key: separate names with single dots".formatted(key));
+            }
+            Builder tree = this;
+            for (int depth = 0; depth < names.size() - 1; depth++) {
+                if (!(tree.values.computeIfAbsent(names.get(depth), _ -> EMPTY) instanceof Options start)) {
+                    throw new IllegalArgumentException("'%s' already has a value, so '%s' cannot be set"
+                            .formatted(String.join(".", names.subList(0, depth + 1)), key));
+                }
+                tree = tree.subtrees.computeIfAbsent(names.get(depth), _ -> new Builder(start));
+            }
+            tree.subtrees.remove(names.getLast());
+            tree.values.put(names.getLast(), value);
+            return this;
         }
-        Option before = values.getOrDefault(name, EMPTY);
-        if (!(before instanceof Options tree)) {
-            throw new IllegalArgumentException("'%s' already has a value, so '%s' cannot be set"
-                    .formatted(whole.substring(0, whole.indexOf(key) + dot), whole));
+
+        /// Returns the tree.
+        public Options build() {
+            subtrees.forEach((name, subtree) -> values.put(name, subtree.build()));
+            return new Options(values);
         }
-        more.put(name, tree.with(whole, key.substring(dot + 1), value, depthLeft - 1));
-        return new Options(more);
     }
 }

@@ -9,7 +9,7 @@ import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.InvalidPathException;
 import java.nio.file.attribute.BasicFileAttributes;
-import java.util.HashSet;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
@@ -80,7 +80,7 @@ public final class Registry {
     }
 
     Plan plan(Options tree, Inherited inherited) throws BlockException {
-        return new Reading(0, Set.of(), 0).node(tree, "", inherited);
+        return new Reading(0, List.of(), 0).node(tree, "", inherited);
     }
 
     /// Validates a tree's options without opening anything.
@@ -93,11 +93,11 @@ public final class Registry {
         private final int depth;
 
         /// The file keys of the images above this one in the chain, for detecting loops.
-        private final Set<Object> filesAbove;
+        private final List<Object> filesAbove;
 
         private final int imagesAbove;
 
-        private Reading(int depth, Set<Object> filesAbove, int imagesAbove) {
+        private Reading(int depth, List<Object> filesAbove, int imagesAbove) {
             this.depth = depth;
             this.filesAbove = filesAbove;
             this.imagesAbove = imagesAbove;
@@ -169,7 +169,7 @@ public final class Registry {
             // The lowest image of a full chain may still have a data file or extents.
             ChainLimit.check(imagesAbove + (role.isData() ? 1 : 2));
             Options tree = completed(named(role, name, format), more);
-            Set<Object> files = new HashSet<>(filesAbove);
+            List<Object> files = new ArrayList<>(filesAbove);
             Object parent = fileKey(parentFile);
             if (parent != null) {
                 files.add(parent);
@@ -199,11 +199,9 @@ public final class Registry {
         }
 
         private static Options completed(Options tree, Options more) {
-            Options completed = tree;
-            for (Map.Entry<String, Option> each : more.values().entrySet()) {
-                completed = completed.with(each.getKey(), each.getValue());
-            }
-            return completed;
+            Options.Builder completed = new Options.Builder(tree);
+            more.values().forEach(completed::put);
+            return completed.build();
         }
 
         private Opener opener(String driver) throws BlockException {

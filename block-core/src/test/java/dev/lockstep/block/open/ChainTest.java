@@ -327,4 +327,22 @@ class ChainTest {
     private void qemuIo(String command, String name) throws Exception {
         Host.run("qemu-io", "-f", "qcow2", "-c", command, path(name));
     }
+
+    @Test
+    void filters_that_are_added_one_at_a_time_are_limited() throws BlockException {
+        Graph stack = new Graph();
+        Registry drivers = Registry.ofCore();
+        Opened top = drivers.open(stack, Options.EMPTY.with("driver", "null-co"), Inherited.NOTHING);
+        for (int depth = 1; depth < 2 * ChainLimit.IMAGES_MAX; depth++) {
+            top = drivers.open(stack, rawAbove(top), Inherited.NOTHING);
+        }
+        Options excess = rawAbove(top);
+        BlockException refusal =
+                assertThrows(BlockException.class, () -> drivers.open(stack, excess, Inherited.NOTHING));
+        assertTrue(refusal.getMessage().contains("can be stacked"), refusal::getMessage);
+    }
+
+    private static Options rawAbove(Opened child) {
+        return Options.EMPTY.with("driver", "raw").with("file", child.root().name());
+    }
 }

@@ -98,7 +98,7 @@ public final class BitmapActions {
                         "Adds a dirty bitmap, which records writes from now on.",
                         Addition.class,
                         asked -> new Editing(
-                                names, asked.node(), asked.name(), List.of(), bitmaps -> add(bitmaps, asked))),
+                                names, asked.node(), asked.name(), true, List.of(), bitmaps -> add(bitmaps, asked))),
                 named(ActionKind.Type.BLOCK_DIRTY_BITMAP_REMOVE, "Removes a bitmap.", DirtyBitmaps::remove),
                 named(ActionKind.Type.BLOCK_DIRTY_BITMAP_CLEAR, "Clears a bitmap.", DirtyBitmaps::clear),
                 named(
@@ -117,6 +117,7 @@ public final class BitmapActions {
                                 names,
                                 asked.node(),
                                 asked.target(),
+                                true,
                                 asked.bitmaps(),
                                 bitmaps -> merge(bitmaps, asked))));
     }
@@ -152,7 +153,7 @@ public final class BitmapActions {
                 type,
                 summary,
                 Named.class,
-                asked -> new Editing(names, asked.node(), stored ? asked.name() : "", List.of(), bitmaps -> {
+                asked -> new Editing(names, asked.node(), asked.name(), stored, List.of(), bitmaps -> {
                     DirtyBitmap _ = BitmapName.of(bitmaps, asked.name());
                     edit.run(bitmaps, asked.name());
                 }));
@@ -210,9 +211,10 @@ public final class BitmapActions {
 
     /// The action that edits one bitmap.
     ///
-    /// @param name the bitmap, if its node must store the edit; otherwise empty
+    /// @param isStored whether the node must store the edit of a persistent bitmap
     /// @param sources other nodes that must not change meanwhile
-    private record Editing(Names names, String node, String name, List<MergedBitmap> sources, Edit edit)
+    private record Editing(
+            Names names, String node, String name, boolean isStored, List<MergedBitmap> sources, Edit edit)
             implements TransactionAction {
         @Override
         public List<Node> prepare() throws IOException {
@@ -235,7 +237,7 @@ public final class BitmapActions {
             Node own = names.node(node, node);
             DirtyBitmaps bitmaps = own.bitmaps();
             boolean kept = isPersistent(bitmaps);
-            Runnable undoing = bitmaps.undoing();
+            Runnable undoing = bitmaps.undoing(name);
             change.orElse(undoing::run);
             edit.run(bitmaps);
             if (own.bare() instanceof Bitmapped
@@ -249,12 +251,16 @@ public final class BitmapActions {
 
         private boolean isPersistent(DirtyBitmaps bitmaps) {
             DirtyBitmap bitmap = bitmaps.find(name);
-            return bitmap != null && bitmap.isPersistent();
+            return isStored && bitmap != null && bitmap.isPersistent();
         }
 
         @Override
         public void settle() throws IOException {
-            names.node(node, node).storeBitmaps();
+            Node own = names.node(node, node);
+            // The first action of a transaction stores the edits of all.
+            if (!own.bitmaps().isStored()) {
+                own.storeBitmaps();
+            }
         }
     }
 }

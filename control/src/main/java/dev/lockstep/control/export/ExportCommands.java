@@ -1,5 +1,6 @@
 package dev.lockstep.control.export;
 
+import dev.lockstep.block.HeapSpace;
 import dev.lockstep.block.bitmap.DirtyBitmap;
 import dev.lockstep.block.filter.writethrough.WriteThroughDevice;
 import dev.lockstep.block.graph.Access;
@@ -237,6 +238,7 @@ public final class ExportCommands {
         }
         table.checkFree(asked.id());
         String user = "export '%s'".formatted(asked.id());
+        HeapSpace.admit(table.size(), user);
         nodes.requireUsable(node, asked.writable(), user);
         Gate edge = graph.connect(
                 node, user, Access.shared(!asked.writable()).servedBy(asked.fixedIothread() ? asked.iothread() : null));

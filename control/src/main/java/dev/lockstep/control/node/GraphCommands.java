@@ -1,6 +1,7 @@
 package dev.lockstep.control.node;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.HeapSpace;
 import dev.lockstep.block.graph.Access;
 import dev.lockstep.block.graph.Change;
 import dev.lockstep.block.graph.EncryptionRule;
@@ -13,6 +14,7 @@ import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.control.command.Drain;
 import dev.lockstep.control.lookup.Names;
+import dev.lockstep.control.lookup.NodeNames;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpException;
 import java.util.List;
@@ -68,6 +70,13 @@ public final class GraphCommands {
     }
 
     private ArrayNode nodes(boolean flat) throws BlockException {
+        long images = 0;
+        for (Node node : graph.nodes()) {
+            for (Node image = node; image != null; image = flat ? null : NodeNames.below(graph, image)) {
+                images++;
+            }
+        }
+        HeapSpace.require(images * NodeReport.IMAGE_BYTES, "the reply", flat ? "Close nodes" : "Pass flat=true");
         ArrayNode all = Json.array();
         NodeReport report = nodes.report();
         // The newest first, as with QEMU.

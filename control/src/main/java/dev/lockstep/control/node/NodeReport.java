@@ -31,6 +31,9 @@ import tools.jackson.databind.node.ObjectNode;
 @SuppressWarnings("InvalidBlockTag")
 public record NodeReport(
         Graph graph, Function<Node, Options> options, Map<Node, CopyBeforeWrite> saved, NodeNames names) {
+    /// The heap that the description of one image takes until the reply is sent.
+    static final int IMAGE_BYTES = 3 << 10;
+
     static NodeReport of(Graph graph, Function<Node, Options> options) {
         Map<Node, CopyBeforeWrite> saved = new HashMap<>();
         for (EdgeReport edge : graph.edges()) {

@@ -1,6 +1,7 @@
 package dev.lockstep.control.object;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.HeapSpace;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command;
@@ -51,6 +52,7 @@ public final class ObjectCommands {
             throw new QmpException(
                     "attempt to add duplicate property '%s' to object (type 'container')".formatted(definition.id()));
         }
+        HeapSpace.require(0, "object '%s'".formatted(definition.id()), "Remove others");
         boolean added = false;
         try {
             objects.add(definition.all());

@@ -6,7 +6,9 @@ import dev.lockstep.block.qcow2.layout.BitmapEntry;
 import dev.lockstep.block.qcow2.layout.BitmapsExtension;
 import java.nio.ByteBuffer;
 import java.util.List;
+import java.util.Map;
 import java.util.function.Predicate;
+import java.util.stream.Collectors;
 import org.jspecify.annotations.Nullable;
 
 /// An image's bitmap directory.
@@ -23,13 +25,9 @@ record Directory(long offset, List<BitmapEntry> entries) {
         }
     }
 
-    /// Returns the entry with this bitmap table offset, or null.
-    @Nullable
-    BitmapEntry find(long tableOffset) {
-        return entries.stream()
-                .filter(entry -> entry.tableOffset() == tableOffset)
-                .findFirst()
-                .orElse(null);
+    /// Returns the entries by the offsets of their bitmap tables.
+    Map<Long, BitmapEntry> byTable() {
+        return entries.stream().collect(Collectors.toMap(BitmapEntry::tableOffset, it -> it, (first, _) -> first));
     }
 
     /// Returns a copy in which all entries that do not match `but` are flagged as in use.

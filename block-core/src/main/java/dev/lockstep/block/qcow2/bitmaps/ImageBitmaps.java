@@ -2,6 +2,7 @@ package dev.lockstep.block.qcow2.bitmaps;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.HeapSpace;
 import dev.lockstep.block.bitmap.BitmapKeeper;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.bitmap.DirtyBitmap;
@@ -14,9 +15,11 @@ import dev.lockstep.block.qcow2.layout.UnknownExtension;
 import dev.lockstep.block.qcow2.table.Tables;
 import java.nio.ByteBuffer;
 import java.util.ArrayList;
+import java.util.HashSet;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Predicate;
 
@@ -26,6 +29,9 @@ import java.util.function.Predicate;
 public final class ImageBitmaps implements BitmapKeeper {
     /// Even an empty bitmap needs about 1/2000 of its size in memory.
     private static final long ALL_BITMAPS_BYTES_MAX = 1L << 40;
+
+    /// The bytes that the objects of an empty bitmap take.
+    private static final long BITMAP_OVERHEAD = 512;
 
     /// The type of the header extension that holds the largest [DirtyBitmap#shrunkFrom]. QEMU preserves it.
     private static final int SHRINK_EXTENSION = 0x4c535348;
@@ -70,6 +76,8 @@ public final class ImageBitmaps implements BitmapKeeper {
         if (extension == null) {
             return;
         }
+        long expected = extension.directoryBytes() + extension.count() * BITMAP_OVERHEAD;
+        HeapSpace.requireForTable(expected, "bitmaps", file.description());
         ByteBuffer bytes = ByteBuffer.allocate((int) extension.directoryBytes());
         file.read(extension.directoryOffset(), bytes);
         directory = new Directory(
@@ -177,7 +185,13 @@ public final class ImageBitmaps implements BitmapKeeper {
 
     @Override
     public void begin() throws BlockException {
-        flagInUse(this::isUnaffectedByWrites);
+        Set<Long> disabled = new HashSet<>();
+        for (DirtyBitmap bitmap : bitmaps.all()) {
+            if (!bitmap.isEnabled() && bitmap.stored() instanceof StoredBits stored) {
+                disabled.add(stored.entry().tableOffset());
+            }
+        }
+        flagInUse(entry -> !entry.auto() && disabled.contains(entry.tableOffset()));
     }
 
     /// See [DirtyBitmaps#isReady].
@@ -194,15 +208,6 @@ public final class ImageBitmaps implements BitmapKeeper {
     private void flagInUse(Predicate<BitmapEntry> but) throws BlockException {
         directory = directory.inUse(but).replacing(directory, file);
         uncertain = uncertain.inUse(_ -> false).replacing(uncertain, file);
-    }
-
-    /// Returns whether a stored bitmap is unaffected by writes to the disk.
-    private boolean isUnaffectedByWrites(BitmapEntry entry) {
-        return bitmaps.all().stream()
-                .anyMatch(bitmap -> bitmap.stored() instanceof StoredBits stored
-                        && stored.entry().tableOffset() == entry.tableOffset()
-                        && !entry.auto()
-                        && !bitmap.isEnabled());
     }
 
     /// An action that resizes the disk.
@@ -257,10 +262,11 @@ public final class ImageBitmaps implements BitmapKeeper {
     private void storeMarks(Tables tables, List<DirtyBitmap> kept) throws BlockException {
         record Pending(StoredBits bits, ByteBuffer table) {}
         List<Pending> pending = new ArrayList<>();
+        Map<Long, BitmapEntry> current = directory.byTable();
         for (DirtyBitmap bitmap : kept) {
             if (bitmap.isConsistent()
                     && bitmap.stored() instanceof StoredBits stored
-                    && storedEntry(stored).inUse()
+                    && storedEntry(current, stored).inUse()
                     && bitmap.marked().count() > 0) {
                 pending.add(new Pending(stored, stored.merge(bitmap.marked(), tables)));
             }
@@ -308,8 +314,9 @@ public final class ImageBitmaps implements BitmapKeeper {
 
     /// Frees what the current directory no longer references.
     private void free(Tables tables, Directory before) throws BlockException {
+        Map<Long, BitmapEntry> current = directory.byTable();
         for (BitmapEntry gone : before.entries()) {
-            if (directory.find(gone.tableOffset()) == null) {
+            if (!current.containsKey(gone.tableOffset())) {
                 StoredBits.free(tables, gone);
             }
         }
@@ -335,6 +342,7 @@ public final class ImageBitmaps implements BitmapKeeper {
     /// @param created the newly stored bitmaps
     private List<BitmapEntry> entries(List<DirtyBitmap> kept, Map<DirtyBitmap, StoredBits> created) {
         List<BitmapEntry> entries = new ArrayList<>();
+        Map<Long, BitmapEntry> current = directory.byTable();
         for (DirtyBitmap bitmap : kept) {
             StoredBits fresh = created.get(bitmap);
             if (fresh != null) {
@@ -343,16 +351,15 @@ public final class ImageBitmaps implements BitmapKeeper {
                 entries.add(
                         bitmap.isConsistent()
                                 ? stored.entry().withFlags(false, bitmap.isEnabled())
-                                : storedEntry(stored));
+                                : storedEntry(current, stored));
             }
         }
         return entries;
     }
 
     /// Returns the current directory entry for stored bits.
-    private BitmapEntry storedEntry(StoredBits stored) {
-        BitmapEntry found = directory.find(stored.entry().tableOffset());
-        return found == null ? stored.entry() : found;
+    private static BitmapEntry storedEntry(Map<Long, BitmapEntry> current, StoredBits stored) {
+        return current.getOrDefault(stored.entry().tableOffset(), stored.entry());
     }
 
     private void require(boolean possible, Kind kind, String reason) throws BlockException {

@@ -2,6 +2,7 @@ package dev.lockstep.block.qcow2.snapshot;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.HeapSpace;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.qcow2.layout.Header;
 import dev.lockstep.block.qcow2.layout.SnapshotEntry;
@@ -28,6 +29,7 @@ public record SnapshotList(String image, List<SnapshotEntry> entries, int bytes)
     public static SnapshotList read(Gate file, Header header) throws BlockException {
         for (int limit = FIRST_BYTES; ; limit *= 2) {
             long there = Math.max(0, file.size() - header.snapshotsOffset());
+            HeapSpace.requireForTable(Math.min(limit, there), "snapshot table", file.description());
             ByteBuffer table = ByteBuffer.allocate((int) Math.min(limit, there));
             if (header.snapshotCount() > 0 && table.hasRemaining()) {
                 file.read(header.snapshotsOffset(), table);
