@@ -101,19 +101,20 @@ class SmallHeapIT {
     void commands_that_would_fill_the_heap_are_refused() throws Exception {
         try (Lockstep server = serve("--image-opts", "driver=null-co");
                 Monitor monitor = connect()) {
-            String children = "{\"driver\":\"quorum\",\"node-name\":\"q\",\"children\":[%s]}";
-            assertRefused("at most 32", monitor.attempt("blockdev-add", children.formatted(list(20_000, "\"n%d\""))));
+            String quorum =
+                    "{\"driver\":\"quorum\",\"node-name\":\"q\",\"children\":[%s]}".formatted(list(20_000, "\"n%d\""));
+            assertRefused("at most 32", monitor.attempt("blockdev-add", quorum));
             String keys = "{\"driver\":\"null-co\",\"node-name\":\"k\",%s}";
             assertRefused("'k0'", monitor.attempt("blockdev-add", keys.formatted(list(30_000, "\"k%d\":1"))));
             assertRefused("keys", monitor.attempt("blockdev-add", keys.formatted(list(70_000, "\"k%d\":1"))));
 
             shell("qemu-img create -f qcow2 large 16T");
-            String node = "{\"driver\":\"qcow2\",\"node-name\":\"n%d\",\"read-only\":true,"
-                    + "\"file\":{\"driver\":\"file\",\"filename\":\"%s/large\"}}";
             JsonNode reply;
             int count = 0;
             do {
-                reply = monitor.attempt("blockdev-add", node.formatted(count++, directory));
+                reply = monitor.attempt("blockdev-add", """
+                        {"driver": "qcow2", "node-name": "n%d", "read-only": true,
+                         "file": {"driver": "file", "filename": "%s/large"}}""".formatted(count++, directory));
             } while (reply.has("return"));
             assertRefused("has no space", reply);
             assertTrue(count > 64, count + " images");

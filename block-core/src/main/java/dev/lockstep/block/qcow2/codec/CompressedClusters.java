@@ -48,7 +48,7 @@ public final class CompressedClusters {
     }
 
     /// The result of compressing a cluster.
-    public final class Result implements AutoCloseable {
+    public static final class Result implements AutoCloseable {
         private final @Nullable ByteBuffer stored;
         private final ByteBuffer memory;
 

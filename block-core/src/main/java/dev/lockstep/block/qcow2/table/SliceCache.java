@@ -65,7 +65,7 @@ final class SliceCache {
         return slice == null || (evict(slice) && clock.remove(slice));
     }
 
-    /// Removes a slice from `slices`, unless it is needed or was used since the last scan.
+    /// Removes a slice from the map, unless it is needed or was used since the last scan.
     private boolean evict(Slice slice) {
         return !slice.takeUsed() && slice.canGo() && remove(slice);
     }
