@@ -104,8 +104,8 @@ public final class PartitionTable {
     /// Why a partition may be missing from the list, or why the list is in doubt.
     private @Nullable String damage;
 
-    /// Whether the damage also concerns the partitions that were found.
-    private boolean isInDoubt;
+    /// Whether the partitions come from a backup GPT, or from one with another sector size than the given one.
+    private boolean isUntrusted;
 
     /// Reads the table of a disk.
     ///
@@ -193,7 +193,7 @@ public final class PartitionTable {
                 .findFirst()
                 .orElse(null);
         String cause;
-        if (damage != null && (found == null || isInDoubt)) {
+        if (damage != null && (found == null || isInDoubt())) {
             cause = damage + ". Check the sector size, repair the table, or select a range by its offset and size";
         } else if (partitions.isEmpty()) {
             cause = "the disk has no MBR or GPT partitions. Use the whole disk";
@@ -210,6 +210,16 @@ public final class PartitionTable {
         throw new BlockException(
                 Kind.INVALID,
                 "cannot open partition %d of %s: %s%s".formatted(number, disk.description(), cause, list()));
+    }
+
+    /// Whether the damage also concerns the partitions that were found. It does if another sector size explains it.
+    private boolean isInDoubt() throws BlockException {
+        for (int sectorBytes : SECTOR_SIZES) {
+            if (new PartitionTable(disk, sectorBytes).damage == null) {
+                return true;
+            }
+        }
+        return isUntrusted;
     }
 
     private String list() {
@@ -278,13 +288,13 @@ public final class PartitionTable {
             if (readGptAt(1, sectorBytes)) {
                 if (givenSectorBytes != 0 && givenSectorBytes != sectorBytes) {
                     damage = "the GPT has sectors of %d bytes, not %d".formatted(sectorBytes, givenSectorBytes);
-                    isInDoubt = true;
+                    isUntrusted = true;
                 }
                 return;
             }
         }
         // As in Linux, the backup does not replace the primary GPT: it may be outdated.
-        isInDoubt = true;
+        isUntrusted = true;
         damage = "the GPT and its backup are damaged";
         for (int sectorBytes : SECTOR_SIZES) {
             if (readGptAt(disk.size() / sectorBytes - 1, sectorBytes)) {

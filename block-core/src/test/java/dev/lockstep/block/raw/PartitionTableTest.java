@@ -179,6 +179,13 @@ class PartitionTableTest {
     }
 
     @Test
+    void a_chain_that_only_a_wrong_sector_size_breaks_blocks_every_partition() {
+        putChain(2);
+        BlockException error = assertThrows(BlockException.class, () -> new PartitionTable(disk(), 4096).open(1));
+        assertTrue(String.valueOf(error.getMessage()).contains("Check the sector size"), error::toString);
+    }
+
+    @Test
     void a_misplaced_logical_partition_takes_its_number() throws BlockException {
         putChain(3);
         putMbrEntry(102, 0, LINUX, 1, 1900);
