@@ -9,6 +9,7 @@ import org.bouncycastle.tls.AlertDescription;
 import org.bouncycastle.tls.BasicTlsPSKExternal;
 import org.bouncycastle.tls.BasicTlsPSKIdentity;
 import org.bouncycastle.tls.CipherSuite;
+import org.bouncycastle.tls.EncryptionAlgorithm;
 import org.bouncycastle.tls.PRFAlgorithm;
 import org.bouncycastle.tls.PSKTlsClient;
 import org.bouncycastle.tls.PSKTlsServer;
@@ -27,8 +28,7 @@ import org.jspecify.annotations.Nullable;
 /// selection.
 final class PskPeers {
     /// Only C2 uses the processor's AES instructions. Without them, ChaCha20 is four times as fast as AES.
-    private static final boolean LACKS_C2 =
-            System.getProperty("java.vm.info", "").contains("emulated-client");
+    static final boolean LACKS_C2 = System.getProperty("java.vm.info", "").contains("emulated-client");
 
     /// AEAD suites only, those with forward secrecy first. In TLS 1.3 an external key uses SHA-256,
     /// which restricts the suites (RFC 8446, 4.2.11).
@@ -147,6 +147,13 @@ final class PskPeers {
         @Override
         protected int[] getSupportedCipherSuites() {
             return supportedCipherSuites();
+        }
+
+        /// A client that offers ChaCha20 first lacks fast AES, and gets its choice. Otherwise the server's order
+        /// applies: GnuTLS offers AES-256, ChaCha20 and then AES-128, and a key rules out the first in TLS 1.3.
+        @Override
+        protected boolean preferLocalCipherSuites() {
+            return TlsUtils.getEncryptionAlgorithm(offeredCipherSuites[0]) != EncryptionAlgorithm.CHACHA20_POLY1305;
         }
 
         @Override
