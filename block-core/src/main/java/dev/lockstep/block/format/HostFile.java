@@ -113,6 +113,11 @@ public final class HostFile {
         observer.before(step);
     }
 
+    /// Whether an observer receives the steps.
+    public boolean isObserved() {
+        return !observer.equals(StepObserver.Nobody.INSTANCE);
+    }
+
     /// Fills the buffer.
     public void read(long offset, ByteBuffer target) throws BlockException {
         long there = file.size() - offset;
@@ -187,11 +192,14 @@ public final class HostFile {
 
     /// Writes the buffer if that is possible without blocking.
     public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
+        long began = Instant.now().toEpochMilli();
+        boolean written = false;
         log.beginWrite();
         try {
-            return offset <= file.size() - source.remaining() && contents.writeNow(offset, source);
+            written = offset <= file.size() - source.remaining() && contents.writeNow(offset, source);
+            return written;
         } finally {
-            log.endWrite(0);
+            log.endWrite(written ? began : 0);
         }
     }
 

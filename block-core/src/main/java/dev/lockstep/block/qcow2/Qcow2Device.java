@@ -58,6 +58,7 @@ public final class Qcow2Device implements BlockDevice, Resizable, CompressedTarg
     private final Geometry geometry;
     private final long stepBytes;
     private final ClusterWriter writer;
+    private final InlineWriter inlineWriter;
     private final ClusterEraser eraser;
     private final CompressedWriter compressor;
     private final ClusterPlacer placer;
@@ -81,6 +82,7 @@ public final class Qcow2Device implements BlockDevice, Resizable, CompressedTarg
         description = "qcow2 image in " + tables.file().description();
         writer = new ClusterWriter(image);
         clusters = new RangeLock(geometry.clusterBytes());
+        inlineWriter = new InlineWriter(image, clusters);
         eraser = new ClusterEraser(image);
         compressor = new CompressedWriter(image, clusters);
         placer = new ClusterPlacer(image, clusters);
@@ -266,21 +268,14 @@ public final class Qcow2Device implements BlockDevice, Resizable, CompressedTarg
     @Override
     public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
         int length = source.remaining();
+        if (!bitmaps.isReady()) {
+            return false;
+        }
         Epoch epoch = tables.enter();
         try {
-            if (bitmaps.isReady()
-                    && tables.mappings().lookupNow(offset, length) instanceof Mapping.Data at
-                    && at.writable()
-                    && at.length() == length
-                    && tables.canWriteNow()) {
-                try {
-                    return image.data().writeNow(at.host(), source);
-                } finally {
-                    bitmaps.mark(offset, length);
-                }
-            }
-            return false;
+            return inlineWriter.write(offset, source);
         } finally {
+            bitmaps.mark(offset, length);
             epoch.leave();
         }
     }

@@ -3,7 +3,7 @@
 /// [Qcow2Device] executes requests. It looks up the mapping ([dev.lockstep.block.qcow2.table.Mappings])
 /// and then reads or writes without holding a metadata lock. Where a write cannot be in place,
 /// [ClusterWriter] allocates clusters, copies what the request does not cover, and changes the mapping
-/// after the data is written.
+/// after the data is written. [InlineWriter] does the same for an event loop, where nothing may wait.
 ///
 /// **Locks.** A request that changes mappings holds the guest clusters exclusively in a
 /// [dev.lockstep.block.RangeLock], from the lookup to the update. Reads and in-place writes hold no

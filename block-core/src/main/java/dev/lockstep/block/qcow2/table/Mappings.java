@@ -134,6 +134,26 @@ public final class Mappings {
         change(geometry.clusterStart(offset), offset + 1, (_, _) -> entry, why);
     }
 
+    /// Whether the L2 table for an offset has its space, so that [#setNow] can change it.
+    public boolean canSetNow(long offset) {
+        return tableSpace.isReserved(l1Index(offset));
+    }
+
+    /// Like [#set] for a cluster-aligned offset, but returns false if it would have to wait or do I/O.
+    public boolean setNow(long offset, Entry entry) {
+        if (!lock.tryLock()) {
+            return false;
+        }
+        try {
+            Slice slice = slices.get(reader.sliceNumber(offset));
+            return slice != null
+                    && slice.isLoaded()
+                    && replace(slice, offset, offset + 1, (_, _) -> entry, Freed.OTHER);
+        } finally {
+            lock.unlock();
+        }
+    }
+
     /// Sets an entry of a read-only image, whose slice then stays in the cache.
     void show(long offset, Entry entry) throws BlockException {
         boolean _ = edit(offset, slice -> {

@@ -114,6 +114,12 @@ final class RefcountTable {
         return block(cluster) != null;
     }
 
+    /// Whether a cluster is free, and its refcount can be set without I/O.
+    boolean isFreeNow(long cluster) throws BlockException {
+        int number = blockNumber(cluster);
+        return blocks.containsKey(number) && reservedBlocks.get(number) && get(cluster) == 0;
+    }
+
     /// Returns a cluster's refcount; 0 if no block covers it.
     long get(long cluster) throws BlockException {
         CachedBlock cached = block(cluster);

@@ -77,6 +77,29 @@ public final class Refcounts {
         }
     }
 
+    /// Offers the next free cluster, unless that needs a wait or I/O, and returns whether `user` has mapped it.
+    /// The lock is held meanwhile, so a commit that takes the mapping also takes the refcount.
+    public boolean allocateNow(ClusterUser user) throws BlockException {
+        if (!lock.tryLock()) {
+            return false;
+        }
+        try {
+            long next = firstFree;
+            if (next >= geometry.cluster(file.size()) || !table.isFreeNow(next) || places.touches(next, 1)) {
+                return false;
+            }
+            boolean zero = next >= neverUsed && !file.gate().growsWithStaleData();
+            neverUsed = Math.max(neverUsed, next + 1);
+            if (!user.mapNow(next << geometry.clusterBits(), zero)) {
+                return false;
+            }
+            occupy(new HostRange(next, 1));
+            return true;
+        } finally {
+            lock.unlock();
+        }
+    }
+
     /// Allocates exactly `count` contiguous clusters for a table.
     ///
     /// @throws BlockException with `NO_SPACE` if they cannot be allocated

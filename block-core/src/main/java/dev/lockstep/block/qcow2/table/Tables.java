@@ -126,6 +126,11 @@ public final class Tables {
         return file.damage() == null && !file.log().isBehind();
     }
 
+    /// Whether a mapping can change without the work of [#beforeChange].
+    public boolean canChangeNow() {
+        return !mappings.isFull() && !refcounts.isFull() && file.log().hasRoom();
+    }
+
     private void requireUndamaged() throws BlockException {
         String damage = file.damage();
         if (damage != null) {
