@@ -54,7 +54,16 @@ final class Transfers {
         ByteBuffer pages = CopyBuffers.take();
         try {
             ByteBuffer rest = target.duplicate();
-            for (long at = offset; rest.hasRemaining(); ) {
+            // One long read keeps the drive's queue full, and needs no copy. The loop reads what it leaves.
+            int whole = rest.remaining() & -FileSpace.PAGE_BYTES;
+            if (whole > 0 && rest.isDirect() && (offset | address(rest)) % FileSpace.PAGE_BYTES == 0) {
+                long got = Posix.pread(fd, address(rest), whole, offset);
+                if (isFailure(got)) {
+                    throw Errno.failure(device, "read", offset, whole, got);
+                }
+                rest.position(rest.position() + (int) Math.max(0, got));
+            }
+            for (long at = offset + rest.position() - target.position(); rest.hasRemaining(); ) {
                 int skip = (int) (at % FileSpace.PAGE_BYTES);
                 int count = Math.min(rest.remaining(), CopyBuffers.BYTES - skip);
                 int aligned = Math.ceilDiv(skip + count, FileSpace.PAGE_BYTES) * FileSpace.PAGE_BYTES;
@@ -62,7 +71,7 @@ final class Transfers {
                 if (Errno.EINTR.is(got)) {
                     continue;
                 }
-                if (got < 0 && !Errno.EINVAL.is(got)) {
+                if (isFailure(got)) {
                     throw Errno.failure(device, "read", at, count, got);
                 }
                 if (got < 0 || at - skip + got < Math.min(at + count, file.length())) {
@@ -78,6 +87,11 @@ final class Transfers {
             CopyBuffers.giveBack(pages);
             Posix.close(fd);
         }
+    }
+
+    /// Whether a direct read has failed, and was neither interrupted nor rejected for its alignment.
+    private static boolean isFailure(long result) {
+        return result < 0 && !Errno.EINTR.is(result) && !Errno.EINVAL.is(result);
     }
 
     /// Writes all of the buffer at `offset`.
