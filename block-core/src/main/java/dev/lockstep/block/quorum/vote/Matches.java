@@ -7,7 +7,9 @@ import dev.lockstep.block.RangeSet;
 import dev.lockstep.block.RangeSet.Run;
 import dev.lockstep.block.checksum.ChecksumFile;
 import java.nio.ByteBuffer;
+import java.util.Arrays;
 import java.util.HashMap;
+import java.util.IdentityHashMap;
 import java.util.List;
 import java.util.Map;
 
@@ -17,6 +19,10 @@ final class Matches {
     final RangeSet checked = new RangeSet();
 
     private final Map<Voter, RangeSet> matching = new HashMap<>();
+
+    /// What one or more children have returned: the checksum of each block, and where those are the stored ones.
+    @SuppressWarnings("ArrayRecordComponent")
+    private record Content(int[] checksums, RangeSet matching) {}
 
     /// Compares the whole blocks of a range. The caller holds its lock.
     ///
@@ -30,13 +36,22 @@ final class Matches {
             return;
         }
         checked.addAll(io.ledger.checks.checkedRanges(first, end));
-        Map<Voter, int[]> found = new HashMap<>();
+        // Equal contents share a buffer, so each is checksummed once.
+        var distinct = new IdentityHashMap<ByteBuffer, Content>();
         for (Voter voter : io.ledger.voters()) {
-            ByteBuffer data = readings.of(voter, first - offset, end - first);
+            ByteBuffer data = readings.of(voter, 0, length);
             if (data != null) {
-                found.put(voter, ChecksumFile.checksums(data));
-                matching.put(voter, new RangeSet());
+                Content content = distinct.computeIfAbsent(data, _ -> {
+                    ByteBuffer inner = data.slice((int) (first - offset), (int) (end - first));
+                    return new Content(ChecksumFile.checksums(inner), new RangeSet());
+                });
+                matching.put(voter, content.matching);
             }
+        }
+        List<Content> found = List.copyOf(distinct.values());
+        if (checked.count() == end - first && found.stream().allMatch(it -> Arrays.equals(it.checksums, stored))) {
+            found.forEach(it -> it.matching.add(first, end));
+            return;
         }
         Map<Long, List<int[]>> otherPages = new HashMap<>();
         for (int index = 0; index < stored.length && !found.isEmpty(); index++) {
@@ -56,12 +71,12 @@ final class Matches {
         }
     }
 
-    /// Notes the children whose block has a checksum, and returns whether there are any.
-    private boolean match(Map<Voter, int[]> found, int index, int checksum, Run bytes) {
+    /// Notes the contents whose block has a checksum, and returns whether there are any.
+    private static boolean match(List<Content> found, int index, int checksum, Run bytes) {
         boolean isFound = false;
-        for (Map.Entry<Voter, int[]> child : found.entrySet()) {
-            if (child.getValue()[index] == checksum) {
-                of(child.getKey()).add(bytes.first(), bytes.end());
+        for (Content content : found) {
+            if (content.checksums[index] == checksum) {
+                content.matching.add(bytes.first(), bytes.end());
                 isFound = true;
             }
         }
