@@ -290,7 +290,7 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
         }
         upkeep.restoreChildren(_ -> repairs);
         admitChildren();
-        return new Verification(io, repairer).run(policy, progress);
+        return new Verification(io, repairer, policy).run(progress);
     }
 
     /// Prepares and overwrites a new child with the quorum's data, and then removes an old one. A failure keeps the old

@@ -21,6 +21,9 @@ final class Repairer {
     /// How much a repair locks and reads at once. Each step may cost a flush.
     static final int STEP_BYTES = 4 << 20;
 
+    /// A range that is compared at once: a hole in all children, or at most [#STEP_BYTES].
+    record Step(long offset, long end, boolean isHole) {}
+
     /// The policy of reads and of the background work.
     final Comparison.Policy usual;
 
@@ -45,6 +48,11 @@ final class Repairer {
     ///
     /// @param findings receives each comparison that was applied
     long step(long offset, long end, Comparison.Policy policy, Consumer<Comparison> findings) throws BlockException {
+        return Math.min(end, run(plan(offset, end), policy, findings));
+    }
+
+    /// Chooses the step at the start of a range. It locks nothing.
+    Step plan(long offset, long end) throws BlockException {
         boolean _ = membership.followChildren();
         io.checksums.makeRoom();
         long zeroes = io.holeEnd(ledger.online(), offset, end) - offset;
@@ -57,13 +65,20 @@ final class Repairer {
                     data.isEmpty() ? new Run(offset, offset + 1) : data.runs().getLast();
             step = Math.min(limit, Comparison.wholePages(last).end()) - offset;
         }
-        try (var _ = io.lockBlocks(offset, step)) {
+        return new Step(offset, offset + step, zeroes >= step);
+    }
+
+    /// Runs a step, and returns where it has stopped. That is before its end if a hole has been written meanwhile, and
+    /// [Long#MAX_VALUE] if the disk now ends before the step.
+    long run(Step step, Comparison.Policy policy, Consumer<Comparison> findings) throws BlockException {
+        long offset = step.offset;
+        try (var _ = io.lockBlocks(offset, step.end - offset)) {
             List<Voter> online = ledger.online();
-            long length = Math.min(step, ledger.size() - offset);
+            long length = Math.min(step.end, ledger.size()) - offset;
             if (length <= 0) {
-                return end;
+                return Long.MAX_VALUE;
             }
-            if (zeroes >= length && io.holeEnd(online, offset, offset + length) == offset + length) {
+            if (step.isHole && io.holeEnd(online, offset, offset + length) == offset + length) {
                 Comparison comparison =
                         new Comparison(io, policy, Readings.zeroes(online), offset, length, ByteBuffer.allocate(0));
                 comparison.apply();
