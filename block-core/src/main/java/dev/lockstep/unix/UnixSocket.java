@@ -38,8 +38,8 @@ public final class UnixSocket implements Channel {
     /// The offset of `msg_controllen` in `struct msghdr`.
     private static final int CONTROL_LENGTH = 40;
 
-    /// The kernel closes the further descriptors of a message.
-    private static final int DESCRIPTORS_MAX = 16;
+    /// The kernel closes the further descriptors of a message. A vhost-user memory table has up to this many.
+    private static final int DESCRIPTORS_MAX = 32;
 
     private static final Syscall RECEIVE = Syscall.ofLong("recvmsg");
     private static final Syscall SEND = Syscall.ofLong("sendmsg");

@@ -28,7 +28,10 @@ final class GuestMemory implements AutoCloseable {
 
     private final List<Region> regions = new ArrayList<>();
     private @Nullable SharedMemory log;
-    private boolean logSealed;
+
+    /// The length of the log's start that can be updated atomically, in whole words.
+    private long atomicLogBytes;
+
     private boolean logging;
 
     /// Maps the region that a message describes at its position.
@@ -39,11 +42,11 @@ final class GuestMemory implements AutoCloseable {
         SharedMemory memory = SharedMemory.map(file, description.getLong(), bytes);
         regions.add(new Region(guestAddress, frontEndAddress, memory));
         long mapped = regions.stream()
-                .mapToLong(region -> region.memory.mapping().byteSize())
+                .mapToLong(region -> region.memory.bytes().byteSize())
                 .sum();
         if (regions.size() > REGIONS_MAX || mapped > SharedMemory.BYTES_MAX) {
             regions.removeLast().memory.close();
-            throw new ProtocolViolation("the memory exceeds %d regions or 16 TiB".formatted(REGIONS_MAX));
+            throw new ProtocolViolation("the memory exceeds %d regions or 64 TiB".formatted(REGIONS_MAX));
         }
     }
 
@@ -90,15 +93,12 @@ final class GuestMemory implements AutoCloseable {
                 "the ring at 0x%x is misaligned or outside the guest's memory".formatted(frontEndAddress));
     }
 
-    /// Replaces the dirty log.
+    /// Replaces the dirty log. That of cloud-hypervisor can have any length.
     void setLog(Descriptor file, long offset, long bytes) throws IOException {
-        if ((offset | bytes) % Integer.BYTES != 0) {
-            throw new ProtocolViolation("the dirty log is misaligned");
-        }
         SharedMemory next = SharedMemory.map(file, offset, bytes);
         closeLog();
         log = next;
-        logSealed = SharedMemory.isSealed(file);
+        atomicLogBytes = SharedMemory.isSealed(file) && offset % Integer.BYTES == 0 ? bytes & -Integer.BYTES : 0;
     }
 
     void setLogging(boolean enabled) {
@@ -113,7 +113,7 @@ final class GuestMemory implements AutoCloseable {
     /// Records a completed write to guest memory, if a migration is running.
     ///
     /// The log has other writers, so setting one bit takes an atomic update. That is safe only if the log cannot be
-    /// truncated, as with QEMU. In any other log, all eight bits of the byte are set.
+    /// truncated, as with QEMU and cloud-hypervisor. Otherwise all eight bits of the byte are set.
     void markDirty(long address, long bytes) throws ProtocolViolation {
         if (!logging || log == null) {
             return;
@@ -124,7 +124,7 @@ final class GuestMemory implements AutoCloseable {
             throw new ProtocolViolation("address 0x%x is outside the dirty log".formatted(address));
         }
         for (long page = first; page <= last; page++) {
-            if (logSealed) {
+            if (page / Byte.SIZE < atomicLogBytes) {
                 int _ = (int) LOG_WORD.getAndBitwiseOr(
                         log.bytes(), page / Integer.SIZE * Integer.BYTES, 1 << (int) (page % Integer.SIZE));
             } else {

@@ -14,7 +14,9 @@ import org.jspecify.annotations.Nullable;
 final class Message implements AutoCloseable {
     private static final int HEADER_BYTES = 12;
     private static final int PAYLOAD_BYTES_MAX = 4096;
-    private static final int DESCRIPTORS_MAX = 8;
+
+    /// cloud-hypervisor sends a table of up to 32 memory regions, although the specification has 8.
+    private static final int DESCRIPTORS_MAX = 32;
 
     private static final int VERSION_MASK = 3;
     private static final int VERSION = 1;

@@ -134,7 +134,7 @@ final class QueueWorker {
         } catch (LoopThreads.LeadLost e) {
             throw e;
         } catch (InternalError _) {
-            fail("the front end has truncated its memory");
+            fail("the front end has truncated its memory, or the host has no free huge page");
         } catch (RuntimeException | Error e) {
             fail(e.toString());
             Thread.currentThread().getUncaughtExceptionHandler().uncaughtException(Thread.currentThread(), e);
