@@ -366,10 +366,22 @@ final class BlockRequest {
 
     /// Writes the status of a complete request, and passes the request back to the guest.
     void publish(SplitRing ring) throws ProtocolViolation {
-        releaseBuffer();
         chain.writable().write(chain.writable().size() - 1, MemorySegment.ofArray(new byte[] {status}));
         ring.setNeedsLedger(context.disk.needsLedger());
         ring.complete(chain.head(), replyBytes + 1);
+    }
+
+    /// Keeps the guest's buffers mapped until [#release], because the queue can pause during a blocking step.
+    void retainMemory() {
+        chain.readable().setRetained(true);
+        chain.writable().setRetained(true);
+    }
+
+    /// Releases the memory of a request that was published or abandoned. Idempotent.
+    void release() {
+        releaseBuffer();
+        chain.readable().setRetained(false);
+        chain.writable().setRetained(false);
     }
 
     private void releaseBuffer() {

@@ -158,14 +158,18 @@ final class FrontEnd implements VirtQueue.Device, AutoCloseable {
     }
 
     /// Handles a message that is at most acknowledged. The queues that it affects remain paused.
+    ///
+    /// QEMU holds its global lock until the reply, so its messages to a running queue must not wait for the disk.
     private void apply(Message message) throws IOException {
         ByteBuffer payload = message.payload();
         switch (message.type()) {
             case SET_OWNER, SET_PROTOCOL_FEATURES -> {}
             case RESET_OWNER -> queues.forEach(VirtQueue::close);
             case SET_FEATURES -> {
-                pauseAll();
-                features = payload.getLong() & offeredFeatures();
+                long next = payload.getLong() & offeredFeatures();
+                boolean changesOnlyLogging = ((next ^ features) & ~F_LOG_ALL) == 0;
+                queues.forEach(changesOnlyLogging ? VirtQueue::pause : VirtQueue::drain);
+                features = next;
                 memory.setLogging(has(F_LOG_ALL));
             }
             case SET_MEM_TABLE -> {
@@ -225,6 +229,7 @@ final class FrontEnd implements VirtQueue.Device, AutoCloseable {
     private void stopQueue(Message message) throws IOException {
         int index = message.payload().getInt();
         VirtQueue queue = paused(index);
+        queue.drain();
         int base = queue.stop(!handOver(has(F_LOG_ALL)));
         message.reply(socket, Message.allocate(2 * Integer.BYTES).putInt(index).putInt(base));
     }
@@ -271,7 +276,7 @@ final class FrontEnd implements VirtQueue.Device, AutoCloseable {
     }
 
     private void setInflightArea(Message message) throws IOException {
-        pauseAll();
+        queues.forEach(VirtQueue::drain);
         long bytes = message.payload().getLong();
         try (Descriptor file = message.takeDescriptor()) {
             InflightArea next = InflightArea.open(file, message.payload().getLong(), bytes);

@@ -8,12 +8,13 @@ import java.io.IOException;
 import java.lang.foreign.MemorySegment;
 import java.lang.invoke.VarHandle;
 import java.nio.ByteBuffer;
-import java.util.ArrayList;
-import java.util.List;
+import java.util.Map;
+import java.util.NavigableMap;
+import java.util.TreeMap;
 import org.jspecify.annotations.Nullable;
 
 /// The memory regions of a guest, and the dirty log of its live migration. It is changed only while all queues are
-/// paused.
+/// paused. A region that is removed stays mapped until the requests that use it have ended.
 final class GuestMemory implements AutoCloseable {
     static final int REGIONS_MAX = 509;
 
@@ -22,11 +23,15 @@ final class GuestMemory implements AutoCloseable {
 
     private static final VarHandle LOG_WORD = JAVA_INT.varHandle();
 
-    /// @param guestAddress the guest-physical address, which descriptors use
     /// @param frontEndAddress the address in the front end's process, which `SET_VRING_ADDR` uses
-    private record Region(long guestAddress, long frontEndAddress, SharedMemory memory) {}
+    private record Region(long frontEndAddress, SharedMemory memory) {}
 
-    private final List<Region> regions = new ArrayList<>();
+    /// A range of guest memory within one region.
+    record Piece(long guestAddress, MemorySegment bytes, SharedMemory region) {}
+
+    /// The regions by their guest-physical addresses, which descriptors use. A virtio-mem device can have hundreds.
+    private final NavigableMap<Long, Region> regions = new TreeMap<>();
+
     private @Nullable SharedMemory log;
 
     /// The length of the log's start that can be updated atomically, in whole words.
@@ -39,42 +44,43 @@ final class GuestMemory implements AutoCloseable {
         long guestAddress = description.getLong();
         long bytes = description.getLong();
         long frontEndAddress = description.getLong();
-        SharedMemory memory = SharedMemory.map(file, description.getLong(), bytes);
-        regions.add(new Region(guestAddress, frontEndAddress, memory));
-        long mapped = regions.stream()
+        long mapped = regions.values().stream()
                 .mapToLong(region -> region.memory.bytes().byteSize())
                 .sum();
-        if (regions.size() > REGIONS_MAX || mapped > SharedMemory.BYTES_MAX) {
-            regions.removeLast().memory.close();
+        if (regions.size() == REGIONS_MAX || bytes > SharedMemory.BYTES_MAX - mapped) {
             throw new ProtocolViolation("the memory exceeds %d regions or 64 TiB".formatted(REGIONS_MAX));
+        }
+        Region added = new Region(frontEndAddress, SharedMemory.map(file, description.getLong(), bytes));
+        Region replaced = regions.put(guestAddress, added);
+        if (replaced != null) {
+            replaced.memory.close();
         }
     }
 
-    /// Unmaps the region that a message describes at its position.
+    /// Removes the region that a message describes at its position.
     void remove(ByteBuffer description) throws ProtocolViolation {
         long guestAddress = description.getLong();
-        long bytes = description.getLong();
-        Region found = regions.stream()
-                .filter(region -> region.guestAddress == guestAddress
-                        && region.memory.bytes().byteSize() == bytes)
-                .findFirst()
-                .orElseThrow(() -> new ProtocolViolation("no memory region is at 0x%x".formatted(guestAddress)));
-        regions.remove(found);
+        Region found = regions.remove(guestAddress);
+        if (found == null) {
+            throw new ProtocolViolation("no memory region is at 0x%x".formatted(guestAddress));
+        }
         found.memory.close();
     }
 
     void removeAll() {
-        regions.forEach(region -> region.memory.close());
+        regions.values().forEach(region -> region.memory.close());
         regions.clear();
     }
 
     /// Returns the start of a range of guest-physical addresses, up to the end of its region.
-    MemorySegment prefix(long address, long bytes) throws ProtocolViolation {
-        for (Region region : regions) {
-            MemorySegment all = region.memory.bytes();
-            long offset = address - region.guestAddress;
-            if (offset >= 0 && offset < all.byteSize()) {
-                return all.asSlice(offset, Math.min(bytes, all.byteSize() - offset));
+    Piece prefix(long address, long bytes) throws ProtocolViolation {
+        Map.Entry<Long, Region> below = regions.floorEntry(address);
+        if (below != null) {
+            SharedMemory region = below.getValue().memory;
+            long offset = address - below.getKey();
+            long left = region.bytes().byteSize() - offset;
+            if (offset >= 0 && left > 0) {
+                return new Piece(address, region.bytes().asSlice(offset, Math.min(bytes, left)), region);
             }
         }
         throw new ProtocolViolation("address 0x%x is outside the guest's memory".formatted(address));
@@ -82,7 +88,7 @@ final class GuestMemory implements AutoCloseable {
 
     /// Returns a part of a ring, which must lie within one region.
     MemorySegment ring(long frontEndAddress, long bytes, int alignment) throws ProtocolViolation {
-        for (Region region : regions) {
+        for (Region region : regions.values()) {
             MemorySegment all = region.memory.bytes();
             long offset = frontEndAddress - region.frontEndAddress;
             if (offset >= 0 && offset <= all.byteSize() - bytes && (all.address() + offset) % alignment == 0) {

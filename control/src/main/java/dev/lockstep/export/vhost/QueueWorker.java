@@ -44,7 +44,11 @@ final class QueueWorker {
     private final Descriptor wakeUp;
     private final LoopThreads threads;
     private final LoopCalls calls;
-    private final Semaphore ended = new Semaphore(0);
+
+    /// Gets a permit when the loop has paused or ended. The connection's thread then owns the leader's fields.
+    private final Semaphore halted = new Semaphore(0);
+
+    private final Semaphore resumed = new Semaphore(0);
 
     /// The memory that the blocked requests of all queues hold, in bytes.
     private final AtomicLong heldBytes;
@@ -52,14 +56,19 @@ final class QueueWorker {
     /// The requests whose blocking step has ended.
     private final Queue<BlockRequest> returned = new ConcurrentLinkedQueue<>();
 
-    private volatile boolean stopping;
+    /// True from [#pause] until the loop may continue. Only the connection's thread changes it.
+    private volatile boolean pausing;
+
     private volatile boolean sleeping;
 
     // The remaining fields belong to the leader.
 
     private final Spinner spinner = new Spinner(Spinner.DEFAULT_SPIN);
 
-    /// The request that was advanced last.
+    private boolean stopping;
+    private boolean ended;
+
+    /// The request that is being advanced. It is not in a blocking step.
     private @Nullable BlockRequest current;
 
     /// The number of requests that are in a blocking step or in `returned`.
@@ -106,14 +115,52 @@ final class QueueWorker {
         threads.start();
     }
 
+    /// Halts the loop between two turns, and returns false if it has ended after a fault. Blocking steps continue, and
+    /// a call that hangs on the loop becomes one, so this does not wait for the disk. Idempotent.
+    boolean pause() {
+        if (!pausing) {
+            pausing = true;
+            wake();
+            halted.acquireUninterruptibly();
+        }
+        return !ended;
+    }
+
+    /// Continues a paused loop, and examines a malformed ring again. The loop stays paused while the ring is outside
+    /// the guest's memory, because QEMU resizes a region by removing it and adding another.
+    void resume(SplitRing.Addresses addresses) {
+        if (pausing && locate(addresses)) {
+            malformed = false;
+            proceed();
+        }
+    }
+
     /// Waits until the requests that were taken have ended, and returns the index of the next one.
-    int stop() {
-        stopping = true;
-        wake();
-        // The caller is about to unmap the memory that the loop uses.
-        ended.acquireUninterruptibly();
+    int stop(SplitRing.Addresses addresses) {
+        if (pause()) {
+            stopping = true;
+            failed |= !locate(addresses);
+            proceed();
+            halted.acquireUninterruptibly();
+        }
         wakeUp.close();
         return ring.base();
+    }
+
+    private boolean locate(SplitRing.Addresses addresses) {
+        try {
+            ring.locate(addresses);
+            return true;
+        } catch (ProtocolViolation _) {
+            return false;
+        }
+    }
+
+    private void proceed() {
+        // The eventfd for interrupts may have been replaced.
+        owner.interrupt();
+        pausing = false;
+        resumed.release();
     }
 
     /// After [#stop], returns whether a read that hangs may still fill the scratch buffer.
@@ -144,6 +191,7 @@ final class QueueWorker {
 
     private void fail(String reason) {
         failed = true;
+        endCurrent();
         owner.reportFault(reason);
     }
 
@@ -157,6 +205,10 @@ final class QueueWorker {
                 startBlockingStep(current, false);
             }
         }
+        if (pausing) {
+            halted.release();
+            resumed.acquireUninterruptibly();
+        }
         boolean _ = threads.finishJobs();
         if (sleeping) {
             endSleep(kick.isReadable());
@@ -166,7 +218,8 @@ final class QueueWorker {
                 // The next back end may rely on a notification.
                 ring.enableKicks();
             }
-            ended.release();
+            ended = true;
+            halted.release();
             return Turn.ENDED;
         }
         if (serveBatch()) {
@@ -227,9 +280,11 @@ final class QueueWorker {
             } else {
                 break;
             }
+            current = request;
             if (usesRing()) {
                 advance(request);
             }
+            endCurrent();
             bytes += request.length();
         }
         if (usesRing() && ring.needsInterrupt()) {
@@ -240,7 +295,6 @@ final class QueueWorker {
 
     private void advance(BlockRequest request) throws ProtocolViolation {
         boolean isAlone = blocked == 0 && !ring.hasRequest();
-        current = request;
         if (request.advance(!isAlone)) {
             request.publish(ring);
         } else {
@@ -248,7 +302,16 @@ final class QueueWorker {
         }
     }
 
+    private void endCurrent() {
+        if (current != null) {
+            current.release();
+            current = null;
+        }
+    }
+
     private void startBlockingStep(BlockRequest request, boolean isAlone) {
+        current = null;
+        request.retainMemory();
         blocked++;
         heldBytes.addAndGet(request.heldBytes());
         if (isAlone

@@ -1,5 +1,6 @@
 package dev.lockstep.export.vhost;
 
+import dev.lockstep.export.vhost.GuestMemory.Piece;
 import java.lang.foreign.MemorySegment;
 import java.util.ArrayList;
 import java.util.List;
@@ -8,9 +9,6 @@ import org.jspecify.annotations.Nullable;
 /// A sequence of bytes in several ranges of guest memory: the readable or the writable part of a request. Offsets
 /// count from its start.
 final class ScatterList {
-    /// A range within one memory region.
-    private record Piece(long guestAddress, MemorySegment bytes) {}
-
     private enum Action {
         READ,
         WRITE,
@@ -20,6 +18,7 @@ final class ScatterList {
     private final GuestMemory memory;
     private final List<Piece> pieces = new ArrayList<>(2);
     private long size;
+    private boolean retained;
 
     ScatterList(GuestMemory memory) {
         this.memory = memory;
@@ -28,11 +27,19 @@ final class ScatterList {
     /// Appends a range of guest-physical addresses, which may span regions.
     void add(long address, long bytes) throws ProtocolViolation {
         for (long done = 0; done < bytes; ) {
-            MemorySegment piece = memory.prefix(address + done, bytes - done);
-            pieces.add(new Piece(address + done, piece));
-            done += piece.byteSize();
+            Piece piece = memory.prefix(address + done, bytes - done);
+            pieces.add(piece);
+            done += piece.bytes().byteSize();
         }
         size += bytes;
+    }
+
+    /// Sets whether the ranges stay mapped if the front end removes their regions.
+    void setRetained(boolean retains) {
+        if (retains != retained) {
+            retained = retains;
+            pieces.forEach(piece -> piece.region().addUsers(retains ? 1 : -1));
+        }
     }
 
     /// Returns the size in bytes.
@@ -55,10 +62,10 @@ final class ScatterList {
     MemorySegment contiguous(long offset, long bytes) {
         long skip = offset;
         for (Piece piece : pieces) {
-            if (skip < piece.bytes.byteSize()) {
-                return skip + bytes <= piece.bytes.byteSize() ? piece.bytes.asSlice(skip, bytes) : null;
+            if (skip < piece.bytes().byteSize()) {
+                return skip + bytes <= piece.bytes().byteSize() ? piece.bytes().asSlice(skip, bytes) : null;
             }
-            skip -= piece.bytes.byteSize();
+            skip -= piece.bytes().byteSize();
         }
         return null;
     }
@@ -73,18 +80,18 @@ final class ScatterList {
         long done = 0;
         for (int index = 0; done < other.byteSize(); index++) {
             Piece piece = pieces.get(index);
-            long bytes = Math.min(piece.bytes.byteSize() - skip, other.byteSize() - done);
+            long bytes = Math.min(piece.bytes().byteSize() - skip, other.byteSize() - done);
             if (bytes <= 0) {
-                skip -= piece.bytes.byteSize();
+                skip -= piece.bytes().byteSize();
                 continue;
             }
             if (action == Action.READ) {
-                MemorySegment.copy(piece.bytes, skip, other, done, bytes);
+                MemorySegment.copy(piece.bytes(), skip, other, done, bytes);
             } else {
                 if (action == Action.WRITE) {
-                    MemorySegment.copy(other, done, piece.bytes, skip, bytes);
+                    MemorySegment.copy(other, done, piece.bytes(), skip, bytes);
                 }
-                memory.markDirty(piece.guestAddress + skip, bytes);
+                memory.markDirty(piece.guestAddress() + skip, bytes);
             }
             done += bytes;
             skip = 0;

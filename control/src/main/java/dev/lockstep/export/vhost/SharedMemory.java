@@ -10,15 +10,17 @@ import java.lang.foreign.Arena;
 import java.lang.foreign.MemorySegment;
 import java.nio.file.Files;
 import java.nio.file.attribute.BasicFileAttributes;
+import java.util.concurrent.atomic.AtomicInteger;
 
 /// A part of a file that this process and the front end both map.
 ///
 /// If the front end truncates the file, or a page is missing and the host has no free huge page, a load, a plain store
-/// or a copy throws [InternalError], but an atomic update kills the JVM. So does any access after the last [#close].
+/// or a copy throws [InternalError], but an atomic update kills the JVM. So does any access after the unmapping.
 ///
 /// @param mapping the pages that contain the part
 /// @param bytes the part that is used
-record SharedMemory(MemorySegment mapping, MemorySegment bytes) implements AutoCloseable {
+/// @param users the reference count, in which the creator has 1 until [#close]
+record SharedMemory(MemorySegment mapping, MemorySegment bytes, AtomicInteger users) implements AutoCloseable {
     /// The address space that the memory of one guest may take: 64 TiB, which is half of a process's on x86-64.
     static final long BYTES_MAX = 1L << 46;
 
@@ -81,7 +83,7 @@ record SharedMemory(MemorySegment mapping, MemorySegment bytes) implements AutoC
                 "cannot map %d bytes of shared memory".formatted(length));
         int _ = Libc.call("madvise", address, mapped, MADV_DONTDUMP);
         MemorySegment mapping = MemorySegment.ofAddress(address).reinterpret(mapped);
-        return new SharedMemory(mapping, mapping.asSlice(skipped, length));
+        return new SharedMemory(mapping, mapping.asSlice(skipped, length), new AtomicInteger(1));
     }
 
     /// Returns the unit in which a regular file is mapped and unmapped.
@@ -96,6 +98,13 @@ record SharedMemory(MemorySegment mapping, MemorySegment bytes) implements AutoC
 
     @Override
     public void close() {
-        long _ = MUNMAP.call(mapping.address(), mapping.byteSize(), 0);
+        addUsers(-1);
+    }
+
+    /// Changes the number of users, and unmaps the pages if none is left. Thread-safe.
+    void addUsers(int count) {
+        if (users.addAndGet(count) == 0) {
+            long _ = MUNMAP.call(mapping.address(), mapping.byteSize(), 0);
+        }
     }
 }

@@ -59,13 +59,15 @@ final class SplitRing {
     record Chain(int head, ScatterList readable, ScatterList writable) {}
 
     private final GuestMemory memory;
-    private final Addresses addresses;
     private final int size;
     private final boolean eventIndex;
-    private final MemorySegment descriptors;
-    private final MemorySegment available;
-    private final MemorySegment used;
     private final @Nullable MemorySegment inflight;
+
+    // These are valid from [#locate] until the guest's memory changes.
+    private Addresses addresses;
+    private MemorySegment descriptors;
+    private MemorySegment available;
+    private MemorySegment used;
 
     /// The heads of the requests that an earlier process left unfinished.
     private final Queue<Integer> unfinished = new ArrayDeque<>();
@@ -90,14 +92,10 @@ final class SplitRing {
             @Nullable MemorySegment inflight)
             throws ProtocolViolation {
         this.memory = memory;
-        this.addresses = addresses;
         this.size = size;
         this.eventIndex = eventIndex;
         this.inflight = inflight;
-        descriptors = memory.ring(addresses.descriptors, (long) size * DESCRIPTOR_BYTES, DESCRIPTOR_BYTES);
-        int eventBytes = eventIndex ? Short.BYTES : 0;
-        available = memory.ring(addresses.available, usedEvent() + eventBytes, Short.BYTES);
-        used = memory.ring(addresses.used, availableEvent() + eventBytes, Integer.BYTES);
+        locate(addresses);
         nextUsed = load(used, INDEX);
         checkedUsed = nextUsed;
         nextAvailable = (char) base;
@@ -105,6 +103,15 @@ final class SplitRing {
         if (inflight != null) {
             recover(inflight);
         }
+    }
+
+    /// Finds the ring in the guest's current memory. After a failure, the ring must not be accessed.
+    void locate(Addresses at) throws ProtocolViolation {
+        addresses = at;
+        descriptors = memory.ring(at.descriptors, (long) size * DESCRIPTOR_BYTES, DESCRIPTOR_BYTES);
+        int eventBytes = eventIndex ? Short.BYTES : 0;
+        available = memory.ring(at.available, usedEvent() + eventBytes, Short.BYTES);
+        used = memory.ring(at.used, availableEvent() + eventBytes, Integer.BYTES);
     }
 
     private void recover(MemorySegment area) {
@@ -150,7 +157,9 @@ final class SplitRing {
     /// Takes the next request, of which there must be one. A malformed request stays in the ring.
     Chain take() throws ProtocolViolation {
         if (hasUnfinished()) {
-            return chain(unfinished.remove());
+            Chain chain = chain(unfinished.element());
+            unfinished.remove();
+            return chain;
         }
         int waiting = (char) (load(available, INDEX) - nextAvailable);
         if (waiting > size) {
@@ -207,7 +216,7 @@ final class SplitRing {
         if (bytes == 0 || bytes % DESCRIPTOR_BYTES != 0 || bytes > (long) SIZE_MAX * DESCRIPTOR_BYTES) {
             throw new ProtocolViolation("an indirect table has %d bytes".formatted(bytes));
         }
-        MemorySegment table = memory.prefix(address, bytes);
+        MemorySegment table = memory.prefix(address, bytes).bytes();
         if (table.byteSize() == bytes) {
             return table;
         }

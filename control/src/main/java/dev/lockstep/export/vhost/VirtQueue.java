@@ -5,6 +5,7 @@ import dev.lockstep.unix.Descriptor;
 import java.io.IOException;
 import java.lang.foreign.MemorySegment;
 import java.nio.ByteBuffer;
+import java.util.Objects;
 import java.util.concurrent.atomic.AtomicLong;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
@@ -66,14 +67,20 @@ final class VirtQueue implements QueueWorker.Owner, AutoCloseable {
         if (Integer.bitCount(entries) != 1 || entries < 0 || entries > SplitRing.SIZE_MAX) {
             throw new ProtocolViolation("a ring cannot have %d entries".formatted(entries));
         }
+        drain();
         size = entries;
     }
 
     void setBase(int next) {
+        drain();
         base = next;
     }
 
+    /// Disabling drains the queue, because cloud-hypervisor takes a snapshot or ends a migration without stopping it.
     void setEnabled(boolean serves) {
+        if (!serves) {
+            drain();
+        }
         enabled = serves;
     }
 
@@ -83,6 +90,7 @@ final class VirtQueue implements QueueWorker.Owner, AutoCloseable {
 
     /// Sets the eventfd for the guest's notifications, which starts the queue. Null stops it.
     void setKick(@Nullable Descriptor next) {
+        drain();
         release(kick);
         kick = next;
         if (next != null) {
@@ -101,7 +109,7 @@ final class VirtQueue implements QueueWorker.Owner, AutoCloseable {
         error = next;
     }
 
-    /// Stops a paused queue, and returns the index of its next request.
+    /// Stops a drained queue, and returns the index of its next request.
     ///
     /// @param lacksWrites whether the guest's acknowledged writes may be missing
     int stop(boolean lacksWrites) {
@@ -120,25 +128,33 @@ final class VirtQueue implements QueueWorker.Owner, AutoCloseable {
         return new SplitRing(device.memory(), at, size, base, device.has(FrontEnd.F_EVENT_INDEX), inflight);
     }
 
-    /// Completes the requests in flight, and takes no further ones until [#resume].
+    /// Keeps the queue's thread from using its settings and guest memory until [#resume]. Requests stay in flight.
     void pause() {
+        if (worker != null && !worker.pause()) {
+            drain();
+        }
+    }
+
+    /// Completes the requests in flight, and takes no further ones until [#resume]. This waits for the disk.
+    void drain() {
         if (worker != null) {
-            base = worker.stop();
+            base = worker.stop(Objects.requireNonNull(addresses));
             scratch = worker.holdsScratch() ? null : scratch;
             worker = null;
         }
     }
 
-    /// Starts the thread if the queue is fully set up. A malformed ring is examined again.
+    /// Continues or starts the thread if the queue is fully set up. A malformed ring is examined again.
     ///
     /// @return whether the thread was started
     boolean resume() {
-        if (worker != null
-                || kick == null
-                || addresses == null
-                || size == 0
-                || (!enabled && device.has(FrontEnd.F_PROTOCOL_FEATURES))
-                || device.memory().awaitsLog()) {
+        boolean mayRun = (enabled || !device.has(FrontEnd.F_PROTOCOL_FEATURES))
+                && !device.memory().awaitsLog();
+        if (kick == null || addresses == null || size == 0 || !mayRun) {
+            return false;
+        }
+        if (worker != null) {
+            worker.resume(addresses);
             return false;
         }
         if (scratch == null) {
@@ -188,7 +204,6 @@ final class VirtQueue implements QueueWorker.Owner, AutoCloseable {
 
     @Override
     public void close() {
-        pause();
         setKick(null);
         setCall(null);
         setError(null);

@@ -15,6 +15,7 @@ import java.lang.invoke.VarHandle;
 import java.nio.ByteBuffer;
 import java.nio.file.Path;
 import java.util.ArrayList;
+import java.util.Collections;
 import java.util.List;
 import java.util.Objects;
 import java.util.function.IntConsumer;
@@ -41,7 +42,7 @@ public final class TestFrontEnd implements AutoCloseable {
     static final long EVENT_INDEX = 1L << 29;
     static final long LOG_ALL = 1L << 26;
 
-    private static final long FRONT_END_ADDRESS = 0x7f0000000000L;
+    static final long FRONT_END_ADDRESS = 0x7f0000000000L;
     private static final int HEAP = 1 << 20;
 
     final Descriptor memoryFile = SharedMemory.createFile(MEMORY_BYTES);
@@ -81,12 +82,32 @@ public final class TestFrontEnd implements AutoCloseable {
         }
         set(32, longs(inflightBytes, 0, rings.size() | 16L << 16), Objects.requireNonNull(inflight));
         for (long start = 0; start < MEMORY_BYTES; start += REGION_BYTES) {
-            set(37, longs(0, start, REGION_BYTES, FRONT_END_ADDRESS + start, start), memoryFile);
+            addRegion(start, REGION_BYTES);
         }
         long queues = get(17, longs()).getLong();
         for (Ring ring : rings.subList(0, (int) Math.min(queues, rings.size()))) {
             ring.start();
         }
+    }
+
+    void addRegion(long start, long bytes) throws IOException {
+        set(37, longs(0, start, bytes, FRONT_END_ADDRESS + start, start), memoryFile);
+    }
+
+    void removeRegion(long start, long bytes) throws IOException {
+        set(38, longs(0, start, bytes, FRONT_END_ADDRESS + start, 0));
+    }
+
+    /// Replaces the regions in one message, as cloud-hypervisor does. The last region takes the remainder.
+    void setMemoryTable(int regions) throws IOException {
+        ByteBuffer table = Message.allocate(8 + 32 * regions).putLong(regions);
+        long bytes = MEMORY_BYTES / regions & -4096;
+        for (int index = regions - 1; index >= 0; index--) {
+            long start = index * bytes;
+            table.put(longs(
+                    start, index == regions - 1 ? MEMORY_BYTES - start : bytes, FRONT_END_ADDRESS + start, start));
+        }
+        set(5, table.flip(), Collections.nCopies(regions, memoryFile).toArray(Descriptor[]::new));
     }
 
     void setFeatures() throws IOException {
@@ -285,8 +306,8 @@ public final class TestFrontEnd implements AutoCloseable {
         final long available;
         final long used;
         final Descriptor kick = Descriptor.eventFd();
-        private final Descriptor call = Descriptor.eventFd();
-        private final Descriptor error = Descriptor.eventFd();
+        final Descriptor call = Descriptor.eventFd();
+        final Descriptor error = Descriptor.eventFd();
         private int submitted;
         private int consumed;
 
@@ -298,14 +319,18 @@ public final class TestFrontEnd implements AutoCloseable {
         }
 
         void start() throws IOException {
-            long base = FRONT_END_ADDRESS;
             set(8, longs(index | (long) RING_SIZE << 32));
             set(10, longs(index | (long) usedIndex() << 32));
-            set(9, longs(index | 1L << 32, base + descriptors, base + used, base + available, used));
+            setAddresses(true);
             set(12, longs(index), kick);
             set(13, longs(index), call);
             set(14, longs(index), error);
             set(18, longs(index | 1L << 32));
+        }
+
+        void setAddresses(boolean logsUsed) throws IOException {
+            long base = FRONT_END_ADDRESS;
+            set(9, longs(index | (logsUsed ? 1L << 32 : 0), base + descriptors, base + used, base + available, used));
         }
 
         /// Stops the queue, and returns the index of its next request.

@@ -29,7 +29,7 @@ import org.junit.jupiter.api.parallel.ResourceLock;
 abstract class VhostFixture {
     static final int DISK_BYTES = 8 << 20;
 
-    /// A blocking write at this offset waits for [Disk#release].
+    /// A blocking read or write at this offset waits for [Disk#release].
     static final long HELD_OFFSET = DISK_BYTES - 4096;
 
     @TempDir
@@ -78,6 +78,14 @@ abstract class VhostFixture {
                 child.write(offset, source, WriteFlag.NONE);
             }
             return !source.hasRemaining();
+        }
+
+        @Override
+        public void read(long offset, ByteBuffer target) throws BlockException {
+            if (holding && offset == HELD_OFFSET) {
+                release.acquireUninterruptibly();
+            }
+            child.read(offset, target);
         }
 
         @Override

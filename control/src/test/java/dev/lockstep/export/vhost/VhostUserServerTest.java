@@ -180,7 +180,7 @@ final class VhostUserServerTest extends VhostFixture {
         int head = ring.submit(write);
         awaitTrue(disk.release::hasQueuedThreads);
         write.data().fill((byte) 2);
-        disk.release.release();
+        disk.release.release(2);
         assertEquals(head, ring.awaitCompletion());
         assertEquals(1, guest.read(HELD_OFFSET));
     }
