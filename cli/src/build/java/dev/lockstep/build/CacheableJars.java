@@ -29,13 +29,16 @@ import java.util.jar.JarEntry;
 import java.util.jar.JarFile;
 import java.util.jar.JarOutputStream;
 import java.util.jar.Manifest;
+import java.util.stream.Stream;
 
-/// Rewrites the libraries whose classes the AOT caches would leave out. Their code stays unchanged.
+/// Rewrites the libraries that the AOT caches would leave out, or that start slowly. Their code stays unchanged.
 ///
 /// - A class older than version 50 (Java 6) is verified at every start, and each lambda that refers to
 ///   it is generated again. picocli's classes get stack maps and that version.
 /// - The signature of a signed jar is verified at every start. Bouncy Castle's are removed; only the
 ///   registration as a JCE provider needs them, and Lockstep uses the JDK's ciphers.
+/// - zstd-jni's classes for Java 22 and later link dozens of native functions, for which the JVM generates code at
+///   every start. They are removed, so that its JNI classes apply. Its native library is unpacked beside Netty's.
 ///
 /// The build runs this source file before the training runs: `java CacheableJars.java DIRECTORY`.
 final class CacheableJars {
@@ -57,8 +60,26 @@ final class CacheableJars {
     public static void main(String[] arguments) throws IOException {
         try (DirectoryStream<Path> jars = Files.newDirectoryStream(Path.of(arguments[0]), "*.jar")) {
             for (Path jar : jars) {
-                if (!removeSignature(jar)) {
+                if (jar.getFileName().toString().startsWith("zstd-jni-")) {
+                    prepareZstd(jar, jar.getParent().resolveSibling("native/META-INF/native"));
+                } else if (!removeSignature(jar)) {
                     upgrade(jar);
+                }
+            }
+        }
+    }
+
+    /// Removes the classes for later Java versions, and copies the library for this machine to `libraries`.
+    private static void prepareZstd(Path jar, Path libraries) throws IOException {
+        try (FileSystem content = FileSystems.newFileSystem(jar);
+                Stream<Path> files = Files.walk(content.getPath("/"))) {
+            for (Path file : files.filter(Files::isRegularFile).toList()) {
+                if (file.startsWith("/META-INF/versions")) {
+                    Files.delete(file);
+                } else if (file.startsWith("/linux/" + System.getProperty("os.arch"))) {
+                    Path copy = Files.createDirectories(libraries)
+                            .resolve(file.getFileName().toString());
+                    Files.copy(file, copy, StandardCopyOption.REPLACE_EXISTING);
                 }
             }
         }
@@ -68,7 +89,8 @@ final class CacheableJars {
     private static boolean removeSignature(Path jar) throws IOException {
         try (FileSystem content = FileSystems.newFileSystem(jar)) {
             List<Path> signatures = new ArrayList<>();
-            try (DirectoryStream<Path> files = Files.newDirectoryStream(content.getPath("META-INF"), "*.{SF,DSA,RSA,EC}")) {
+            try (DirectoryStream<Path> files =
+                    Files.newDirectoryStream(content.getPath("META-INF"), "*.{SF,DSA,RSA,EC}")) {
                 files.forEach(signatures::add);
             }
             if (signatures.isEmpty()) {
