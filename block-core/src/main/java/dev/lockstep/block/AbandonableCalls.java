@@ -110,7 +110,7 @@ public final class AbandonableCalls {
         for (Running each : all) {
             calls.running.add(each);
             Thread.startVirtualThread(each);
-            isSlow = isSlow || !each.await(timeout.dividedBy(10).toNanos());
+            isSlow = isSlow || !each.await(timeout.toNanos() / 10);
             if (each.failure() != null) {
                 break;
             }

@@ -6,6 +6,7 @@ import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.SideFiles;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.open.BlankCheck;
+import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
@@ -157,7 +158,12 @@ public final class FileReplacement implements AutoCloseable {
 
     /// Returns the specification that opens the copy, given that of the final image.
     public ImageSpec temporarySpec(ImageSpec spec) {
-        return spec.with(filenameKey(spec.tree()), temporaryOf(path).toString());
+        String temporary = temporaryOf(path).toString();
+        boolean arePaths = !spec.dotted() && !ImageName.hasProtocol(spec.text()) && !ImageName.hasProtocol(temporary);
+        // A `json:` name would load the JSON mapper, which takes a fifth of a small copy's time.
+        return arePaths
+                ? new ImageSpec(temporary, spec.format(), false, spec.objects())
+                : spec.with(filenameKey(spec.tree()), temporary);
     }
 
     /// A raw image may have no node above its file.

@@ -3,6 +3,7 @@ package dev.lockstep.block.text;
 import dev.lockstep.block.file.FileErrors;
 import java.io.IOException;
 import java.io.InputStream;
+import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
@@ -87,11 +88,24 @@ public final class TextFile {
     ///
     /// @param name identifies the source in error messages
     public static TextFile decode(String name, byte[] bytes) throws IOException {
+        if (isPlainAscii(bytes)) {
+            // The general decoder takes a tenth of a short command's time to load.
+            return new TextFile(name, new String(bytes, StandardCharsets.US_ASCII));
+        }
         try (var reader = XmlStreamReader.builder().setByteArray(bytes).get()) {
             return new TextFile(name, reader.readAllAsString());
         } catch (IOException e) {
             throw new IOException("cannot decode %s; save the file as UTF-8".formatted(name), e);
         }
+    }
+
+    private static boolean isPlainAscii(byte[] bytes) {
+        for (byte each : bytes) {
+            if (each <= 0) {
+                return false;
+            }
+        }
+        return true;
     }
 
     /// Returns the whole text with LF line ends and U+FFFD in place of undecodable bytes.

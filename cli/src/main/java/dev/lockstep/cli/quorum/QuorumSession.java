@@ -20,7 +20,6 @@ import dev.lockstep.qmp.QmpServer;
 import java.io.Closeable;
 import java.io.IOException;
 import java.nio.file.Path;
-import java.time.Duration;
 import java.time.InstantSource;
 import java.util.List;
 import java.util.concurrent.atomic.AtomicLong;
@@ -37,7 +36,7 @@ import tools.jackson.databind.node.ObjectNode;
 /// @param isLocal whether the monitor is in this process
 record QuorumSession(
         Queries monitor, Closeable connection, @Nullable String node, boolean isLocal) implements Closeable {
-    private static final Duration POLL_INTERVAL = Duration.ofMillis(50);
+    private static final long POLL_MILLIS_MAX = 50;
 
     static QuorumSession of(QmpClient client, @Nullable String node) {
         return new QuorumSession(
@@ -162,7 +161,7 @@ record QuorumSession(
     }
 
     private JsonNode awaitAndDismiss(String id, AtomicLong percent) throws IOException, InterruptedException {
-        while (true) {
+        for (long pauseMillis = 1; ; pauseMillis = Math.min(2 * pauseMillis, POLL_MILLIS_MAX)) {
             JsonNode job = monitor.execute("query-jobs", Json.object())
                     .valueStream()
                     .filter(each -> each.path("id").asString().equals(id))
@@ -176,7 +175,7 @@ record QuorumSession(
             percent.set(100
                     * job.path("current-progress").asLong()
                     / Math.max(1, job.path("total-progress").asLong()));
-            Thread.sleep(POLL_INTERVAL);
+            Thread.sleep(pauseMillis);
         }
     }
 

@@ -20,6 +20,7 @@ import dev.lockstep.block.quorum.vote.ChildIo;
 import dev.lockstep.block.quorum.vote.ChildSource;
 import dev.lockstep.block.quorum.vote.Voter;
 import java.io.IOException;
+import java.time.Duration;
 import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
@@ -142,11 +143,14 @@ public record Arrival(
         for (Voter child : children) {
             // A file that hangs costs its time-out when it is opened.
             boolean _ = BriefCalls.test(
-                    child,
-                    io.settings.ioTimeout().dividedBy(10),
-                    () -> found.add(inspectFile(child).version()));
+                    child, briefTimeout(io), () -> found.add(inspectFile(child).version()));
         }
         return found.stream().filter(it -> !it.identity().isEmpty()).toList();
+    }
+
+    /// A tenth of the time-out. [Duration#dividedBy(long)] would initialize `BigDecimal`, which slows the start.
+    private static Duration briefTimeout(ChildIo io) {
+        return Duration.ofNanos(io.settings.ioTimeout().toNanos() / 10);
     }
 
     /// Returns the records of those of some unopened children that are on this host, and respond.
@@ -155,7 +159,7 @@ public record Arrival(
         for (ChildSource child : children) {
             ImageSite site = child.file() == null ? null : child.site();
             if (site != null) {
-                boolean _ = BriefCalls.test(child, io.settings.ioTimeout().dividedBy(10), () -> {
+                boolean _ = BriefCalls.test(child, briefTimeout(io), () -> {
                     try {
                         StateRecord record = new StateCopy(site, "").read().record();
                         return record != null && found.add(record);
