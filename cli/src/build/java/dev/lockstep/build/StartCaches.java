@@ -11,6 +11,7 @@ import java.net.InetAddress;
 import java.net.InetSocketAddress;
 import java.net.ServerSocket;
 import java.nio.charset.StandardCharsets;
+import java.nio.file.DirectoryStream;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardCopyOption;
@@ -34,8 +35,8 @@ import javax.net.ssl.SSLContext;
 /// Builds the AOT caches that shorten start-up.
 ///
 /// Each family of commands has its own training run and its own cache, because all classes of a
-/// cache are loaded at every start. The families are the NBD server, the tools with and without
-/// NBD, image tools with URLs, replication servers, the daemon, monitor clients, and backups with and without S3.
+/// cache are loaded at every start. The families are the NBD server, quorums, the tools with and without
+/// NBD, commands with URLs, replication servers, the daemon, monitor clients, and backups with and without S3.
 ///
 /// Maven, `train-caches` and `./package` run this source file: `java StartCaches.java CLI`, with the
 /// directory of the module `cli`. The caches are `CLI/target/start/*.aot`.
@@ -61,77 +62,9 @@ final class StartCaches {
 
     private static final Pattern PLACEHOLDER = Pattern.compile("@[a-z.]+");
     private static final String LOOPBACK = "127.0.0.1";
-    private static final String DISK = "nbd+unix:///?socket=socket";
 
-    private static final List<String> TOOLS = List.of(
-            "info " + DISK,
-            "info --json --list " + DISK,
-            "info --map " + DISK,
-            "copy " + DISK + " copy",
-            "copy copy copied",
-            "copy copy " + DISK,
-            "copy -p " + DISK + " null:",
-            "img convert -f raw -O qcow2 " + DISK + " fetched",
-            "img convert --force -f qcow2 -O raw fetched copied",
-            "img info " + DISK,
-            "io -f raw -c write_-q_0_64k -c read_-q_0_64k " + DISK);
-
-    private static final List<String> IMAGES = List.of(
-            "img convert -U -m 16 -W -f raw -O raw disk raw",
-            "img convert -c -f raw -O qcow2 raw made",
-            "img create -f qcow2 image 4M",
-            "img convert -f raw -O qcow2 raw image",
-            "img convert -f qcow2 -O raw image exported",
-            "img measure -O qcow2 image",
-            "img check image",
-            "img info image",
-            "img info --output=json image",
-            "img map image",
-            "img map --output=json image",
-            "img compare image exported",
-            "io -f qcow2 -c write_-q_0_64k -c read_-q_0_64k image");
-
-    /// The command line of the node `%1$s`, whose peer is `%2$s`. `@NAME` stands for a TCP address on loopback.
-    private static final String NODE = "colo node --name vm1 --disk %1$s -f raw --mode sync --tls-psk keys"
-            + " --listen @%1$s.nbd --monitor @%1$s.qmp --export unix:%1$s.export --peer @%2$s.nbd --peer-monitor @%2$s.qmp";
-
-    /// Takes a node through both roles, so that no client waits for class loading in a first switchover.
-    private static final List<String> ROLE_CHANGES = List.of(
-            "colo failover --monitor @a.qmp --tls-psk keys --to latest --force",
-            "colo switchover --monitor @a.qmp --tls-psk keys",
-            "io -f raw -c write_-q_0_4k -c read_-q_0_4k nbd+unix:///vm1?socket=a.export",
-            "colo switchover --monitor @b.qmp --tls-psk keys",
-            "io -f raw -c write_-q_0_4k -c read_-q_0_4k nbd+unix:///vm1?socket=b.export",
-            "io -f raw -c write_-q_0_4k -c read_-q_0_4k nbd+unix:///vm1?socket=a.export");
-
-    private static final String DAEMON =
-            "daemon --chardev socket,id=qmp,path=qmp,server=on,wait=off --monitor chardev=qmp"
-                    + " --blockdev file,node-name=file,filename=base --blockdev raw,node-name=base,file=file"
-                    + " --device virtio-blk,id=guest,drive=base --blockdev file,node-name=saved,filename=saved"
-                    + " --nbd-server addr.type=unix,addr.path=served --export nbd,id=disk,node-name=base";
-
-    /// Three hosts of a cluster, which `Rehearsal` runs without etcd. They also answer the queries of [#MONITOR].
-    private static final String HOSTS = "hosts @x.nbd @x.qmp @y.nbd @y.qmp @z.nbd @z.qmp";
-
-    /// A run ends at its first failure, so the commands that need the cluster are last.
-    private static final List<String> MONITOR = List.of(
-            "--help",
-            "--version",
-            "ctl --monitor unix:qmp blockdev-snapshot-sync node-name=base snapshot-file=mid snapshot-node-name=mid",
-            "ctl --monitor unix:qmp blockdev-snapshot-sync node-name=mid snapshot-file=top snapshot-node-name=top",
-            "ctl --monitor unix:qmp block-commit job-id=job device=top top-node=mid",
-            "ctl --monitor unix:qmp query-named-block-nodes",
-            "colo status --monitor @a.qmp --tls-psk keys",
-            "colo status --json --monitor @a.qmp --tls-psk keys",
-            "volume list --monitor unix:host0.control",
-            "volume list --json --monitor unix:host0.control",
-            "guest list --monitor unix:host0.control");
-
-    private static final List<String> BACKUP = List.of(
-            "backup run --monitor unix:qmp --disk saved --repo repository",
-            "backup run --monitor unix:qmp --disk saved --repo repository",
-            "backup verify --repo repository",
-            "backup list --repo repository");
+    /// TLS prefers AES only if the JVM has C2, which the launcher enables for such commands.
+    private static final List<String> WITH_AES = List.of("-XX:TieredStopAtLevel=4");
 
     /// The JVM that will run the program: this one, or `-Druntime=DIRECTORY`.
     private final String runtime = System.getProperty("runtime", System.getProperty("java.home"));
@@ -168,7 +101,7 @@ final class StartCaches {
                 "-Dsun.net.httpserver.nodelay=true",
                 "-Djava.library.path=" + build.resolve("native/META-INF/native"),
                 "-cp",
-                build + "/lockstep.jar:" + build + "/lib/*");
+                classPath(build));
         profiling = "off".equals(System.getenv("LOCKSTEP_METHOD_PROFILES"))
                 ? List.of()
                 : List.of(
@@ -179,6 +112,17 @@ final class StartCaches {
         unfinished = Files.createTempDirectory(Files.createDirectories(target), "training");
         scratch = Files.createTempDirectory("lockstep-rehearsal");
         directory = scratch;
+    }
+
+    /// Returns the launcher's class path.
+    private static String classPath(Path build) throws IOException {
+        StringBuilder path = new StringBuilder(build + "/lockstep.jar:");
+        for (String module : List.of("block-core", "nbd-server", "control")) {
+            try (DirectoryStream<Path> jars = Files.newDirectoryStream(build.resolve("lib"), module + "-*.jar")) {
+                jars.forEach(jar -> path.append(jar).append(':'));
+            }
+        }
+        return path + build.resolve("lib/*").toString();
     }
 
     /// Builds the caches.
@@ -202,7 +146,8 @@ final class StartCaches {
             make();
         }
         if (failed && supported) {
-            System.out.println("the training of the start-up caches has failed twice. -Dlockstep.caches=false omits it");
+            System.out.println(
+                    "the training of the start-up caches has failed twice. -Dlockstep.caches=false omits it");
             return 1;
         }
         return incomplete ? INCOMPLETE : 0;
@@ -234,35 +179,42 @@ final class StartCaches {
         directory = Files.createTempDirectory(scratch, "");
         failed = false;
         incomplete = false;
-        makeDisk("disk");
-        makeDisk("a");
-        makeDisk("b");
-        makeDisk("base");
-        makeDisk("saved");
+        for (String name : List.of("disk", "a", "b", "base", "saved", "template", "child0", "child1", "child2")) {
+            makeDisk(name);
+        }
         makeKey();
         choosePorts("@a.nbd", "@a.qmp", "@b.nbd", "@b.qmp", "@x.nbd", "@x.qmp", "@y.nbd", "@y.qmp", "@z.nbd", "@z.qmp");
-        Process daemon = start("daemon", List.of(DAEMON));
-        Process server = start("nbd", List.of("nbd -f raw -t -e 0 -k socket disk"));
-        Process node = start("pair", profiling, List.of(HOSTS, NODE.formatted("a", "b") + " --metrics 0"));
-        Process peer = launch("peer", List.of(), List.of(NODE.formatted("b", "a")));
-        if (listens("nbd", server, "socket")) {
-            Process images = start("images", IMAGES);
-            keep("tools", start("tools", TOOLS));
+        Process daemon = start("daemon", List.of(TrainingCommands.DAEMON));
+        Process node = start(
+                "pair",
+                profiling,
+                List.of(TrainingCommands.HOSTS, TrainingCommands.NODE.formatted("a", "b") + " --metrics 0"));
+        Process peer = launch("peer", List.of(), List.of(TrainingCommands.NODE.formatted("b", "a")));
+        Process quorum = start("quorum", WITH_AES, TrainingCommands.QUORUM);
+        check("overlay", launch("overlay", List.of(), List.of("img create -f qcow2 -b template -F raw overlay")));
+        Process server = start("nbd", TrainingCommands.NBD);
+        if (listens("nbd", server, "socket") && listens("quorum", quorum, "secure")) {
+            Process images = start("images", TrainingCommands.IMAGES);
+            keep("tools", start("tools", WITH_AES, TrainingCommands.TOOLS));
             keep("images", images);
         }
         stop(server);
+        stop(quorum);
         trainWeb(daemon);
-        if (listens("pair", node, "a.export") && listens("peer", peer, "b.export") && listens("daemon", daemon, "qmp")) {
-            Process backups = start("backup", BACKUP);
-            check("roles", launch("roles", List.of(), ROLE_CHANGES));
+        if (listens("pair", node, "a.export")
+                && listens("peer", peer, "b.export")
+                && listens("daemon", daemon, "qmp")) {
+            Process backups = start("backup", TrainingCommands.BACKUP);
+            check("roles", launch("roles", List.of(), TrainingCommands.ROLE_CHANGES));
             keep("backup", backups);
-            keep("monitor", start("monitor", MONITOR));
+            keep("monitor", start("monitor", TrainingCommands.MONITOR));
         }
         stop(node);
         stop(peer);
         stop(daemon);
         keep("daemon", daemon);
         keep("nbd", server);
+        keep("quorum", quorum);
         keep("pair", node);
         check("peer", peer);
         if (!Files.exists(directory.resolve("hosts.done"))) {
@@ -274,8 +226,8 @@ final class StartCaches {
         }
     }
 
-    /// Converts a file from an HTTPS server, so small that it needs no ranges, and the compressed image of [#IMAGES].
-    /// The server also stands in for S3, as far as reading a manifest goes.
+    /// Converts a file from an HTTPS server, so small that it needs no ranges, and the compressed image of
+    /// [TrainingCommands#IMAGES]. The server also stands in for S3, as far as reading a manifest goes.
     private void trainWeb(Process daemon) throws IOException, InterruptedException {
         String keytool =
                 Path.of(System.getProperty("java.home"), "bin", "keytool").toString();
@@ -299,12 +251,17 @@ final class StartCaches {
                     .add(Filter.beforeHandler(
                             "ranges", it -> it.getResponseHeaders().set("Accept-Ranges", "bytes")));
             server.start();
-            String convert =
-                    "img convert json:{'file':{'driver':'https','cainfo':'ca','url':'https://%s:%d/small'}} web"
-                            .formatted(LOOPBACK, server.getAddress().getPort())
-                            .replace('\'', '"');
+            String url = "json:{'file':{'driver':'https','cainfo':'ca','url':'https://%s:%d/small'}}"
+                    .formatted(LOOPBACK, server.getAddress().getPort())
+                    .replace('\'', '"');
             Process web = start(
-                    "web", List.of(convert, "img convert --force -O qcow2 made web", "img info web", "copy small web.raw"));
+                    "web",
+                    List.of(
+                            "img convert " + url + " web",
+                            "img convert --force -O qcow2 made web",
+                            "nbd -r -f raw -k remote " + url,
+                            "img info web",
+                            "copy small web.raw"));
             if (listens("daemon", daemon, "qmp")) {
                 trainS3(server.getAddress().getPort());
             }
@@ -327,7 +284,7 @@ final class StartCaches {
             endpoint_url = https://%s:%d
             """.formatted(LOOPBACK, port));
         List<String> commands = new ArrayList<>();
-        BACKUP.forEach(command -> commands.add(command.replace("repository", "bucket")));
+        TrainingCommands.BACKUP.forEach(command -> commands.add(command.replace("repository", "bucket")));
         commands.add("backup list --repo s3://bucket");
         keep("s3", start("s3", commands));
     }
@@ -349,7 +306,7 @@ final class StartCaches {
         byte[] key = new byte[32];
         new SecureRandom().nextBytes(key);
         Path file = Files.createFile(
-                directory.resolve("keys"),
+                directory.resolve("keys.psk"),
                 PosixFilePermissions.asFileAttribute(PosixFilePermissions.fromString("rw-------")));
         Files.writeString(file, "qemu:" + HexFormat.of().formatHex(key) + "\n");
     }

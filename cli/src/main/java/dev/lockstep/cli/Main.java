@@ -6,7 +6,6 @@ import dev.lockstep.block.QemuLink;
 import dev.lockstep.block.format.MappingLog;
 import dev.lockstep.block.open.NamePolicy;
 import dev.lockstep.block.posix.DelayedExit;
-import dev.lockstep.block.posix.Libc;
 import dev.lockstep.cli.backup.BackupCommand;
 import dev.lockstep.cli.cluster.ClusterCommand;
 import dev.lockstep.cli.cluster.CsiCommand;
@@ -118,24 +117,22 @@ public final class Main implements Callable<Integer> {
     private Main() {}
 
     /// Runs one command and exits with its status.
-    public static void main(String[] typed) {
+    public static void main(String[] typed) throws InterruptedException {
         StandardStreams.occupy();
         GarbageLimit.startIfEnabled();
         String[] arguments =
                 VmCommand.withDefaultCommand(CalledAs.PROCESS.commandLine(ProcessArguments.protect(typed)));
         CalledAs.PROCESS.installTranslation();
         EarlyEnd.expect(arguments);
-        if (arguments.length > 0 && arguments[0].equals("img")) {
-            // Bind the C library in parallel with parsing. In a server, the signal thread does
-            // this.
-            Thread _ = Thread.ofPlatform().daemon().start(() -> Libc.function("open"));
-        }
+        int status;
+        try {
+        Preloading preloading = new Preloading(arguments);
+        CommandLine commandLine = commandLineFor(arguments);
+        preloading.await();
         if (arguments.length > 0 && PRIVATE_COMMANDS.contains(arguments[0]) && !CalledAs.PROCESS.keepsUmask()) {
             SocketAccess.restrictUmask();
         }
-        int status;
-        try {
-            status = execute(arguments);
+            status = execute(commandLine, arguments);
         } catch (RuntimeException | Error e) {
             status = Failure.ofCrash(e);
         } finally {
@@ -154,7 +151,14 @@ public final class Main implements Callable<Integer> {
     }
 
     static int execute(String... arguments) {
-        CommandLine commandLine = arguments.length == 0 ? commandLine(HELP) : commandLine(arguments);
+        return execute(commandLineFor(arguments), arguments);
+    }
+
+    private static CommandLine commandLineFor(String... arguments) {
+        return arguments.length == 0 ? commandLine(HELP) : commandLine(arguments);
+    }
+
+    private static int execute(CommandLine commandLine, String[] arguments) {
         CommandLine used = commandLine.getSubcommands().get(arguments.length == 0 ? "" : arguments[0]);
         if (used == null) {
             return commandLine.execute(arguments);

@@ -1,7 +1,9 @@
 package dev.lockstep.cli;
 
 import dev.lockstep.cli.cluster.ClusterRehearsal;
+import dev.lockstep.cli.server.ServerProcess;
 import java.io.IOException;
+import java.io.UncheckedIOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -10,9 +12,10 @@ import java.util.regex.Pattern;
 
 /// The training run for the AOT caches: runs typical commands so that the JVM loads and links their
 /// classes. Each argument is a Lockstep command line, in which `_` stands for a space within a
-/// word. The pseudo-command `hosts ADDRESS...` runs a [ClusterRehearsal].
+/// word, and `\_` for an underscore. The pseudo-command `hosts ADDRESS...` runs a [ClusterRehearsal].
 final class Rehearsal {
     private static final Pattern SPACE = Pattern.compile(" ");
+    private static final Pattern INNER_SPACE = Pattern.compile("(?<!\\\\)_");
 
     /// Half of the time for which `StartCaches` waits for the next command's socket.
     private static final Duration CLUSTER_TIMEOUT = Duration.ofMinutes(5);
@@ -43,19 +46,31 @@ final class Rehearsal {
         boolean _ = cluster.join(CLUSTER_TIMEOUT);
     }
 
-    /// Runs the commands in order. The last one runs through [Main#main] and ends the process.
+    private static void stop(ServerProcess.Server server) {
+        try {
+            server.closing().close();
+        } catch (IOException e) {
+            throw new UncheckedIOException(e);
+        }
+    }
+
+    /// Runs the commands in order. The last one runs through [Main#main] and ends the process. A server before it is
+    /// stopped as soon as it has started.
     public static void main(String[] commands) throws InterruptedException {
         Thread _ = Thread.ofPlatform().daemon().start(Rehearsal::haltAtEndOfInput);
         for (int at = 0; at < commands.length; at++) {
             String[] words = SPACE.splitAsStream(commands[at])
-                    .map(word -> word.replace('_', ' '))
+                    .map(word -> INNER_SPACE.matcher(word).replaceAll(" ").replace("\\_", "_"))
                     .toArray(String[]::new);
             if (at == commands.length - 1) {
                 Main.main(words);
             } else if (words[0].equals("hosts")) {
                 rehearseCluster(List.of(words).subList(1, words.length));
-            } else if (Main.commandLine(words).execute(words) != 0) {
-                throw new IllegalStateException("the training command failed: " + commands[at]);
+            } else {
+                new Preloading(words).await();
+                if (ServerProcess.runEmbedded(() -> Main.execute(words), Rehearsal::stop) != 0) {
+                    throw new IllegalStateException("the training command failed: " + commands[at]);
+                }
             }
         }
     }

@@ -12,6 +12,7 @@ import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Consumer;
+import java.util.function.IntSupplier;
 import org.jspecify.annotations.Nullable;
 
 /// The life cycle of a server process. A signal and the server's own end lead to the same shutdown,
@@ -60,7 +61,7 @@ public final class ServerProcess {
     /// The prefix of the line that reports that a server is ready.
     public static final String READY = "ready: ";
 
-    /// Bound by tests that run many servers in one JVM. [#run] then passes the started server here, and returns.
+    /// Bound by [#runEmbedded].
     private static final ScopedValue<Consumer<Server>> EMBEDDER = ScopedValue.newInstance();
 
     private final AtomicInteger status = new AtomicInteger();
@@ -73,6 +74,12 @@ public final class ServerProcess {
 
     private ServerProcess(String command) {
         this.command = command;
+    }
+
+    /// Runs a command and returns its status. If it starts a server, it passes that to `embedder` and returns, so that
+    /// the training and tests can run many servers in one JVM.
+    public static int runEmbedded(IntSupplier command, Consumer<Server> embedder) {
+        return ScopedValue.where(EMBEDDER, embedder).call(command::getAsInt);
     }
 
     /// Starts a server, prints its `ready:` line and serves until the process ends. Never returns.
