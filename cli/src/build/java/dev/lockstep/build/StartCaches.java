@@ -179,7 +179,7 @@ final class StartCaches {
         directory = Files.createTempDirectory(scratch, "");
         failed = false;
         incomplete = false;
-        for (String name : List.of("disk", "a", "b", "base", "saved", "template", "child0", "child1", "child2")) {
+        for (String name : List.of("disk", "a", "b", "base", "saved", "child0", "child1", "child2")) {
             makeDisk(name);
         }
         makeKey();
@@ -191,7 +191,8 @@ final class StartCaches {
                 List.of(TrainingCommands.HOSTS, TrainingCommands.NODE.formatted("a", "b") + " --metrics 0"));
         Process peer = launch("peer", List.of(), List.of(TrainingCommands.NODE.formatted("b", "a")));
         Process quorum = start("quorum", WITH_AES, TrainingCommands.QUORUM);
-        check("overlay", launch("overlay", List.of(), List.of("img create -f qcow2 -b template -F raw overlay")));
+        // A backing file would add the JSON mapper to the cache, and so to the memory of every NBD server.
+        check("create", launch("create", List.of(), List.of("img create -f qcow2 plain.qcow2 4M")));
         Process server = start("nbd", TrainingCommands.NBD);
         if (listens("nbd", server, "socket") && listens("quorum", quorum, "secure")) {
             Process images = start("images", TrainingCommands.IMAGES);

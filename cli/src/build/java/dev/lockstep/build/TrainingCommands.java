@@ -6,7 +6,7 @@ import java.util.List;
 final class TrainingCommands {
     private static final String DISK = "nbd+unix:///?socket=socket";
 
-    static final List<String> NBD = List.of("nbd -f qcow2 -k once overlay", "nbd -f raw -t -e 0 -k socket disk");
+    static final List<String> NBD = List.of("nbd -f qcow2 -k once plain.qcow2", "nbd -f raw -t -e 0 -k socket disk");
 
     /// The last server also answers the commands of [#TOOLS] that use TLS.
     static final List<String> QUORUM = List.of(

@@ -126,12 +126,12 @@ public final class Main implements Callable<Integer> {
         EarlyEnd.expect(arguments);
         int status;
         try {
-        Preloading preloading = new Preloading(arguments);
-        CommandLine commandLine = commandLineFor(arguments);
-        preloading.await();
-        if (arguments.length > 0 && PRIVATE_COMMANDS.contains(arguments[0]) && !CalledAs.PROCESS.keepsUmask()) {
-            SocketAccess.restrictUmask();
-        }
+            Preloading preloading = new Preloading(arguments);
+            CommandLine commandLine = commandLineFor(arguments);
+            preloading.await();
+            if (arguments.length > 0 && PRIVATE_COMMANDS.contains(arguments[0]) && !CalledAs.PROCESS.keepsUmask()) {
+                SocketAccess.restrictUmask();
+            }
             status = execute(commandLine, arguments);
         } catch (RuntimeException | Error e) {
             status = Failure.ofCrash(e);

@@ -2,7 +2,6 @@ package dev.lockstep.cli;
 
 import dev.lockstep.block.posix.Libc;
 import dev.lockstep.qmp.Json;
-import java.math.BigDecimal;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
@@ -14,20 +13,13 @@ final class Preloading {
 
     private static final List<String> JSON_COMMANDS = List.of("quorum", "daemon", "storage-daemon");
 
-    /// These build a tree of JSON nodes, whose initializer runs that of [BigDecimal].
-    private static final List<String> REPORTING_IMG_COMMANDS = List.of("info", "check", "measure");
-
     private final @Nullable Thread json;
 
     /// Starts the threads for a command line.
     Preloading(String... arguments) {
         String command = arguments.length == 0 ? "" : arguments[0];
-        String subcommand = arguments.length < 2 ? "" : arguments[1];
         if (LIBC_COMMANDS.contains(command)) {
             Thread _ = start(() -> Libc.function("open"));
-        }
-        if (command.equals("img") && REPORTING_IMG_COMMANDS.contains(subcommand)) {
-            Thread _ = start(() -> new BigDecimal(0));
         }
         json = JSON_COMMANDS.contains(command) ? start(() -> Json.text(Json.object())) : null;
     }
