@@ -1,9 +1,9 @@
 package dev.lockstep.block;
 
-import java.util.ArrayDeque;
 import java.util.ArrayList;
-import java.util.Deque;
 import java.util.List;
+import java.util.Queue;
+import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.atomic.AtomicInteger;
 import org.jspecify.annotations.Nullable;
 
@@ -49,11 +49,12 @@ public final class WriteRecord {
         BLOCKED
     }
 
-    // The monitor of the record guards the steps and the two flags. It is never held during a call of a step.
-    private final Deque<Step> sends = new ArrayDeque<>(2);
-    private final Deque<Step> writes = new ArrayDeque<>(2);
+    private final Queue<Step> sends = new ConcurrentLinkedQueue<>();
+    private final Queue<Step> writes = new ConcurrentLinkedQueue<>();
     private volatile boolean isBlocked;
-    private boolean hasLeft;
+
+    /// Set before [#leave] takes the steps, and read after a declined step is put back.
+    private volatile boolean hasLeft;
 
     /// The steps that have not succeeded.
     private final AtomicInteger openSteps = new AtomicInteger();
@@ -62,13 +63,13 @@ public final class WriteRecord {
     private @Nullable Runnable afterReplies;
 
     /// Adds a step that sends the queued requests of a connection. The sends of all records precede their writes.
-    public synchronized void addSend(Step send) {
+    public void addSend(Step send) {
         openSteps.incrementAndGet();
         sends.add(send);
     }
 
     /// Adds a write to a local disk.
-    public synchronized void addWrite(Step write) {
+    public void addWrite(Step write) {
         openSteps.incrementAndGet();
         writes.add(write);
     }
@@ -103,29 +104,18 @@ public final class WriteRecord {
         run(writes);
     }
 
-    private void run(Deque<Step> steps) {
-        for (Step step = poll(steps); step != null; step = poll(steps)) {
+    private void run(Queue<Step> steps) {
+        for (Step step = steps.poll(); step != null; step = steps.poll()) {
             if (!step.runNow()) {
-                putBack(steps, step);
+                isBlocked = true;
+                steps.add(step);
+                if (hasLeft) {
+                    leave();
+                }
                 return;
             }
             openSteps.decrementAndGet();
         }
-    }
-
-    private synchronized @Nullable Step poll(Deque<Step> steps) {
-        return steps.poll();
-    }
-
-    private void putBack(Deque<Step> steps, Step declined) {
-        synchronized (this) {
-            isBlocked = true;
-            if (!hasLeft) {
-                steps.addFirst(declined);
-                return;
-            }
-        }
-        declined.runElsewhere();
     }
 
     /// Returns what the write needs next, after [#writeLocally]. It does not block.
@@ -161,12 +151,10 @@ public final class WriteRecord {
     /// Passes the steps that have not run to other threads. The thread that awaits an incomplete write calls this
     /// first.
     public void leave() {
-        synchronized (this) {
-            isBlocked = true;
-            hasLeft = true;
-        }
-        for (Deque<Step> steps : List.of(sends, writes)) {
-            for (Step step = poll(steps); step != null; step = poll(steps)) {
+        isBlocked = true;
+        hasLeft = true;
+        for (Queue<Step> steps : List.of(sends, writes)) {
+            for (Step step = steps.poll(); step != null; step = steps.poll()) {
                 step.runElsewhere();
             }
         }

@@ -9,7 +9,6 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Objects;
 import java.util.Queue;
-import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentLinkedQueue;
 
 /// The direct writes to one file that are parts of a [WriteRecord]. Those of a tick share one `io_submit`. That call
@@ -22,9 +21,9 @@ final class DirectWrites implements WriteRecord.Step {
     /// Adds a write of an aligned buffer to a record. [NativeAio] must be available.
     ///
     /// @return whether the whole buffer has been written
-    CompletableFuture<Boolean> start(WriteRecord record, int fd, long offset, ByteBuffer source) {
+    Completion<Boolean> start(WriteRecord record, int fd, long offset, ByteBuffer source) {
         int length = source.remaining();
-        CompletableFuture<Boolean> written = new CompletableFuture<>();
+        Completion<Boolean> written = new Completion<>();
         queued.add(new Transfer(
                 Operation.WRITE,
                 fd,
@@ -54,18 +53,18 @@ final class DirectWrites implements WriteRecord.Step {
         Thread.startVirtualThread(this::runNow);
     }
 
-    private record Write(DirectWrites connection, CompletableFuture<Boolean> written) implements WriteRecord.Reply {
+    private record Write(DirectWrites connection, Completion<Boolean> written) implements WriteRecord.Reply {
         @Override
         public Progress progress() {
             if (!written.isDone()) {
                 return Progress.WAITING;
             }
-            return written.join() ? Progress.COMPLETE : Progress.BLOCKED;
+            return written.await() ? Progress.COMPLETE : Progress.BLOCKED;
         }
 
         @Override
         public void readConnection() {
-            boolean _ = written.join();
+            boolean _ = written.await();
         }
     }
 }

@@ -25,7 +25,6 @@ import java.nio.ByteBuffer;
 import java.nio.file.Path;
 import java.util.List;
 import java.util.Set;
-import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
@@ -316,9 +315,9 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
         if (!isDirect || !isPrompt || closed.get() || !guard.beginChange(end)) {
             return null;
         }
-        CompletableFuture<Boolean> written = directWrites.start(record, file.fd(), offset, source);
+        Completion<Boolean> written = directWrites.start(record, file.fd(), offset, source);
         return () -> {
-            boolean isWritten = written.join();
+            boolean isWritten = written.await();
             if (!guard.endChange(isWritten ? end : TruncationGuard.UNKNOWN_END) || !isWritten) {
                 write(offset, source.duplicate(), WriteFlag.NONE);
             }

@@ -2,7 +2,6 @@ package dev.lockstep.block.file;
 
 import dev.lockstep.block.PagePipe;
 import dev.lockstep.block.WriteBatch;
-import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.BooleanSupplier;
@@ -106,7 +105,7 @@ final class InlineWrites {
     /// With a thread for each write of a deep queue, one of them would always be in flight, and inline writes would
     /// never resume.
     boolean runOnWorker(BooleanSupplier write) {
-        CompletableFuture<Boolean> written = new CompletableFuture<>();
+        Completion<Boolean> written = new Completion<>();
         worker.submit(() -> {
             boolean isWritten = false;
             slowRequestBegins();
@@ -118,7 +117,7 @@ final class InlineWrites {
             slowRequestEnds();
             written.complete(isWritten);
         });
-        return written.join();
+        return written.await();
     }
 
     boolean hasSlowRequests() {

@@ -10,7 +10,6 @@ import java.nio.ByteOrder;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Objects;
-import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentLinkedDeque;
 import java.util.function.LongConsumer;
 import org.jspecify.annotations.Nullable;
@@ -66,9 +65,9 @@ final class NativeAio {
     /// @return the number of bytes, or a negated error number. After a short or failed transfer the
     ///     caller repeats it with a blocking call, which reports any real error.
     long transfer(Operation operation, int fd, long address, long length, long offset) {
-        CompletableFuture<Long> result = new CompletableFuture<>();
+        Completion<Long> result = new Completion<>();
         submit(List.of(new Transfer(operation, fd, address, length, offset, result::complete)), /* mayWait= */ false);
-        return result.join();
+        return result.await();
     }
 
     /// A read or a write, as [#transfer] describes it.

@@ -13,6 +13,7 @@ import com.tngtech.archunit.core.domain.JavaModifier;
 import com.tngtech.archunit.core.importer.ClassFileImporter;
 import dev.lockstep.block.Checkout;
 import dev.lockstep.block.Slow;
+import dev.lockstep.block.WriteRecord;
 import dev.lockstep.block.filter.BlockFilter;
 import dev.lockstep.block.filter.FilterDevice;
 import java.io.IOException;
@@ -91,6 +92,11 @@ class ArchitectureTest {
                 .filter(method -> method.getOwner()
                         .tryGetMethod(method.getName() + "Now", long.class, ByteBuffer.class)
                         .isEmpty())
+                // The fast path of a filter above several copies is a record.
+                .filter(method -> method.getName().equals("read")
+                        || method.getOwner()
+                                .tryGetMethod("startWriteNow", WriteRecord.class, long.class, ByteBuffer.class)
+                                .isEmpty())
                 .map(method -> method.getOwner().getName() + "#" + method.getName() + "Now")
                 .toList();
         assertEquals(List.of(), missing, "override these methods, if only to decline");

@@ -5,9 +5,9 @@ import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.Pending;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.WriteRecord;
+import dev.lockstep.block.file.Completion;
 import java.io.IOException;
 import java.nio.ByteBuffer;
-import java.util.concurrent.CompletableFuture;
 import org.jspecify.annotations.Nullable;
 
 /// The part of a [WriteRecord] for one child of a quorum: a request to an export, or a write to the page cache.
@@ -19,7 +19,7 @@ final class ChildWrite implements WriteRecord.Step {
 
     /// The write that has been started or executed, or null if it needs blocking code. An event loop that hangs in
     /// [#runNow] completes this late.
-    private final CompletableFuture<@Nullable Pending> attempt = new CompletableFuture<>();
+    private final Completion<@Nullable Pending> attempt = new Completion<>();
 
     /// @param isGuarded whether the write must not reach a new connection, as in [Voter#change]
     ChildWrite(Voter child, boolean isGuarded, long offset, ByteBuffer data) {
@@ -66,7 +66,7 @@ final class ChildWrite implements WriteRecord.Step {
 
     /// Returns when the child has the data. It blocks unless the record is complete.
     void await() throws IOException {
-        Pending started = attempt.join();
+        Pending started = attempt.await();
         FileCalls.Action<IOException> write = () -> child.gate().write(offset, data.duplicate(), WriteFlag.NONE);
         if (started != null) {
             guard(started::await);
