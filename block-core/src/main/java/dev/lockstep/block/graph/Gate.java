@@ -326,6 +326,7 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
     @Override
     public long remeasure() {
         if (target.device() instanceof Resizable resizable) {
+            long before = size();
             turnstile.lock.lock();
             try {
                 long bytes = resizable.remeasure();
@@ -334,6 +335,7 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
             } finally {
                 turnstile.lock.unlock();
             }
+            target.writes().edgeResized(this, before, size());
         }
         return target.size();
     }

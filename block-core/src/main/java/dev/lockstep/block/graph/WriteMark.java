@@ -26,10 +26,12 @@ public final class WriteMark {
     private final Map<Gate, Watcher> watchers = new ConcurrentHashMap<>();
 
     /// Keeps a cache of the node's data valid.
-    @FunctionalInterface
     public interface Watcher {
         /// Called on the writing thread, after a change and before its acknowledgement. It may block only briefly.
         void changed(long offset, long length);
+
+        /// Called when the watching edge has another size, in bytes, whatever has changed it.
+        void resized(long before, long after);
     }
 
     /// Receives the first write beyond a threshold.
@@ -160,6 +162,13 @@ public final class WriteMark {
                     watcher.changed(offset, length);
                 }
             });
+        }
+    }
+
+    void edgeResized(Gate edge, long before, long after) {
+        Watcher watcher = watchers.get(edge);
+        if (watcher != null && before != after) {
+            watcher.resized(before, after);
         }
     }
 

@@ -93,6 +93,11 @@ final class ExportedFile {
         return growable;
     }
 
+    /// Whether a request is changing the size. The kernel then learns the new one from the reply.
+    boolean isResizing() {
+        return resizing.availablePermits() == 0;
+    }
+
     Access access() {
         return access;
     }

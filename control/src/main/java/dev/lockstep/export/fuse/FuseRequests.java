@@ -105,7 +105,7 @@ final class FuseRequests {
         this.blocking = blocking;
         this.calls = calls;
         this.requestBytesMax = requestBytesMax;
-        cache = new PageCache(connection);
+        cache = new PageCache(connection, file);
         allocateBuffers();
     }
 

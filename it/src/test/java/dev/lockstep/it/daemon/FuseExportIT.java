@@ -160,18 +160,21 @@ class FuseExportIT {
 
     @Test
     void cached_reads_follow_other_clients_and_a_write_beyond_the_end_finds_no_space() throws IOException {
-        Files.copy(Lockstep.ROOT.resolve("it/rigs/fuse-checks"), directory.resolve("checks"));
-        try (StorageDaemon daemon = start("qcow2", "");
-                Monitor monitor = daemon.monitor()) {
-            monitor.execute("nbd-server-start", """
-                {"addr": {"type": "unix", "data": {"path": "nbd.sock"}}}""");
-            monitor.execute("block-export-add", """
-                {"type": "nbd", "id": "n", "node-name": "d", "writable": true}""");
-            String check = "python3 checks 'the file' 'nbd+unix:///d?socket=nbd.sock'";
-            shell(check);
-            monitor.execute("blockdev-snapshot-sync", """
-                {"node-name": "d", "snapshot-file": "top", "snapshot-node-name": "top"}""");
-            shell(check);
+        try (StorageDaemon daemon = start("qcow2", "")) {
+            try (Monitor monitor = daemon.monitor()) {
+                monitor.execute("nbd-server-start", """
+                    {"addr": {"type": "unix", "data": {"path": "nbd.sock"}}}""");
+                monitor.execute("block-export-add", """
+                    {"type": "nbd", "id": "n", "node-name": "d", "writable": true}""");
+            }
+            String check = "'%s' 'the file' '%s' qmp.sock "
+                    .formatted(Lockstep.ROOT.resolve("it/rigs/fuse-checks"), daemon.uri("d"));
+            shell(check + "d");
+            try (Monitor monitor = daemon.monitor()) {
+                monitor.execute("blockdev-snapshot-sync", """
+                    {"node-name": "d", "snapshot-file": "top", "snapshot-node-name": "top"}""");
+            }
+            shell(check + "top");
         }
     }
 
