@@ -2,6 +2,7 @@ package dev.lockstep.it;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
+import dev.lockstep.block.Rounds;
 import dev.lockstep.block.TimeLimits;
 import java.io.BufferedReader;
 import java.io.IOException;
@@ -17,6 +18,7 @@ import java.util.List;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.TimeUnit;
+import java.util.stream.Stream;
 
 /// An emulated machine with Debian 13's kernel, for testing the kernel's NBD client. Its shell runs one command at
 /// a time. The host's loopback address is [#HOST] in the guest.
@@ -28,6 +30,21 @@ public final class KernelGuest implements AutoCloseable {
     private static final Duration ANSWER_TIMEOUT = Duration.ofMinutes(2);
 
     private static final String END = "#status ";
+
+    /// The kernels for the tests of what Lockstep assumes about a driver.
+    public enum Kernel {
+        DEBIAN_13,
+        /// That of this machine's Debian release. It also has FUSE and loop devices.
+        HOST_RELEASE;
+
+        /// Returns the kernels of the running tier.
+        public static List<Kernel> ofTier() {
+            return Rounds.isSoak() ? List.of(values()) : List.of(DEBIAN_13);
+        }
+    }
+
+    /// The kernel of [Kernel#HOST_RELEASE] is downloaded on first use.
+    private static final Duration DOWNLOAD_TIMEOUT = Duration.ofMinutes(5);
 
     private final Process process;
     private final Path messages;
@@ -46,6 +63,17 @@ public final class KernelGuest implements AutoCloseable {
     /// Boots a guest with additional QEMU options, and returns once its shell listens.
     public static KernelGuest boot(String... options) {
         return start(options).awaitShell();
+    }
+
+    /// Boots a guest with a chosen kernel and additional QEMU options, and returns once its shell listens.
+    public static KernelGuest boot(Kernel kernel, String... options) {
+        if (kernel == Kernel.DEBIAN_13) {
+            return boot(options);
+        }
+        Peer.run(new ProcessBuilder(Debian13.RIGS.resolve("nfs-root").toString()), DOWNLOAD_TIMEOUT)
+                .expectSuccess();
+        return boot(
+                Stream.concat(Stream.of("--host-release"), Stream.of(options)).toArray(String[]::new));
     }
 
     /// Starts QEMU with additional options and does not wait for a boot, as for the destination of a migration.
