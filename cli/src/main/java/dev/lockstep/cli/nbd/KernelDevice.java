@@ -1,9 +1,10 @@
 package dev.lockstep.cli.nbd;
 
 import dev.lockstep.block.file.ExclusiveDevices;
-import dev.lockstep.block.posix.Libc;
 import dev.lockstep.block.text.ShellWords;
 import dev.lockstep.cli.common.CalledAs;
+import dev.lockstep.unix.NbdDriver;
+import dev.lockstep.unix.NbdGuard;
 import java.io.Closeable;
 import java.io.IOException;
 import java.nio.charset.StandardCharsets;
@@ -13,17 +14,19 @@ import java.nio.file.NoSuchFileException;
 import java.nio.file.Path;
 import java.util.List;
 import java.util.regex.Pattern;
+import org.jspecify.annotations.Nullable;
 
 /// A kernel NBD device, `/dev/nbdX`, that is connected to this server. `nbd-client` connects and disconnects it,
 /// because it supports both the ioctl and the netlink interface.
 ///
-/// A device that was connected through netlink outlives its server and then fails all reads, so the server
-/// disconnects it before exiting.
+/// A device that was connected through netlink outlives its server, so the server disconnects it before exiting, and
+/// a guard does so after a crash.
 final class KernelDevice implements Closeable {
     private static final String ATTACHER = "nbd-client";
 
     private final Path path;
     private final String attacher;
+    private @Nullable NbdGuard guard;
 
     private KernelDevice(Path path) throws IOException {
         this.path = path;
@@ -49,7 +52,18 @@ final class KernelDevice implements Closeable {
         run(
                 List.of(ATTACHER, "-unix", socket.toString(), device.toString(), "-name", export),
                 "cannot attach " + device);
-        return new KernelDevice(device);
+        KernelDevice attached = new KernelDevice(device);
+        // Without netlink, `nbd-client` keeps running, and ends the requests itself.
+        if (!attached.attacher.isEmpty() && NbdDriver.isAvailable()) {
+            try {
+                attached.guard = NbdDriver.disconnectAtExit(
+                        NbdDriver.indexOf(device.toRealPath().toString()));
+            } catch (IOException e) {
+                attached.close();
+                throw new IOException("cannot attach %s: %s".formatted(device, e.getMessage()), e);
+            }
+        }
+        return attached;
     }
 
     /// Disconnects a device, regardless of which process connected it.
@@ -74,9 +88,13 @@ final class KernelDevice implements Closeable {
         if (!attacher.isEmpty() && attacher.equals(attacher(path))) {
             if (isInUse(path)) {
                 // The file systems may lie on partitions, on LVM or in other mount namespaces. Only sync(2) finds all.
-                int _ = Libc.call("sync");
+                // A thread that made the call would keep this process from ending if it were killed meanwhile.
+                run(List.of("sync"), "cannot flush " + path);
             }
             detach(path, true);
+        }
+        if (guard != null) {
+            guard.close();
         }
     }
 
@@ -124,7 +142,8 @@ final class KernelDevice implements Closeable {
             process = new ProcessBuilder(command).redirectErrorStream(true).start();
         } catch (IOException e) {
             throw new IOException(
-                    "%s: the program %s is missing (Debian: apt-get install %s)".formatted(failure, ATTACHER, ATTACHER),
+                    "%s: the program %s is missing (Debian: apt-get install %<s)"
+                            .formatted(failure, command.getFirst()),
                     e);
         }
         process.getOutputStream().close();

@@ -2,7 +2,9 @@ package dev.lockstep.it.mount;
 
 import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.block.Ports;
+import dev.lockstep.block.SoakOnly;
 import dev.lockstep.it.KernelGuest;
+import dev.lockstep.it.KernelGuest.Kernel;
 import dev.lockstep.it.Lockstep;
 import dev.lockstep.it.Peer;
 import dev.lockstep.it.cluster.ProcessCluster;
@@ -12,14 +14,18 @@ import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
+import java.util.function.BiConsumer;
 import java.util.stream.Collectors;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.api.parallel.Isolated;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.EnumSource;
+import org.junit.jupiter.params.provider.MethodSource;
 
-/// Mounts a volume through the kernel's NBD driver. Only the mount server runs in the [KernelGuest]; `socat` carries
-/// its sockets to a service and to commands outside.
+/// Mounts a volume through the NBD and loop drivers of Debian's kernels. Only the mount server runs in the
+/// [KernelGuest]; `socat` carries its sockets to a service and to commands outside.
 ///
 /// It runs alone, because an emulated JVM needs minutes to start on a share of a core.
 @NeedsRoot
@@ -27,7 +33,7 @@ import org.junit.jupiter.api.parallel.Isolated;
 class KernelMountIT {
     private static final String BUILD_IMAGE = """
             root=$1/root
-            it/rigs/copy-programs "$root" bash socat mount umount blkid mkfs.ext4 resize2fs fsfreeze
+            it/rigs/copy-programs "$root" bash socat mount umount blkid mkfs.ext4 resize2fs fsfreeze e2fsck setsid dd losetup truncate sync
             mkdir -p "$root"/{dev,proc,sys,tmp,run,etc,jdk,alpha}
             cp -rL "$2"/{bin,conf,lib} "$root/jdk"
             ldd "$2"/bin/java "$2"/lib/server/libjvm.so | grep -o ' /lib[^ ]*' | sort -u | xargs cp -uL --parents -t "$root"
@@ -39,22 +45,33 @@ class KernelMountIT {
             """;
 
     private static final String START = """
-            mount /dev/vda /mnt && for each in dev proc sys; do mount --bind /$each /mnt/$each; done
-            mkfifo ready
+            rm -f ready; mkfifo ready
             chroot /mnt /jdk/bin/java @/alpha/java.options -XX:TieredStopAtLevel=1 -Xmn8m -cp '/alpha/*' dev.lockstep.cli.Main \
               cluster serve-mounts --config /alpha/cluster.host >ready 2>/dev/console &
             server=$!
             head -n 1 ready | grep ready:""";
 
+    /// Stops the mount server, and waits until a write to a device is in flight. The kernel examines that request
+    /// every 2 s instead of every 30 s.
+    private static final String STALL_WRITE = """
+            echo 2000 >/sys/block/%2$s/queue/io_timeout; kill -STOP $server
+            yes | dd of=%1$s bs=4k count=1 iflag=fullblock oflag=direct conv=notrunc 2>/dev/console & writer=$!
+            until grep -q '[1-9]' /sys/block/%2$s/inflight; do sleep 0.1; done""";
+
     private final List<Process> relays = new ArrayList<>();
+
+    @TempDir
+    Path directory;
 
     @AfterEach
     void stopRelays() {
         relays.forEach(Process::destroy);
     }
 
-    @Test
-    void ext4_is_written_without_free_memory_and_grows_after_a_crash_of_the_service(@TempDir Path directory)
+    /// Boots a guest, starts its mount server, creates the volume `db`, and runs a test.
+    ///
+    /// @param preparation runs in the guest before the mount server starts
+    private void run(Kernel kernel, String preparation, BiConsumer<ProcessCluster, KernelGuest> test)
             throws IOException {
         Peer.run(
                         new ProcessBuilder(
@@ -74,6 +91,7 @@ class KernelMountIT {
                 .collect(Collectors.joining());
         try (ProcessCluster cluster = new ProcessCluster(directory);
                 KernelGuest guest = KernelGuest.boot(
+                        kernel,
                         "-drive",
                         "if=virtio,format=raw,cache=unsafe,file=" + directory.resolve("root.raw"),
                         "-netdev",
@@ -82,7 +100,10 @@ class KernelMountIT {
                         "virtio-net-pci,netdev=in,romfile=")) {
             cluster.add(
                     "alpha", "init --etcd-hosts %s:%d".formatted(cluster.address("alpha"), ProcessCluster.ETCD_PORT));
-            guest.run("ip link set eth1 up; ip addr add 10.0.3.15/24 dev eth1\n" + START);
+            guest.run("ip link set eth1 up; ip addr add 10.0.3.15/24 dev eth1");
+            guest.run("mount /dev/vda /mnt && for each in dev proc sys; do mount --bind /$each /mnt/$each; done");
+            guest.run(preparation);
+            guest.run(START);
             Path log = directory.resolve("socat.log");
             for (String socket : List.of("cluster.sock", "cluster.mon")) {
                 int port = Ports.free();
@@ -108,8 +129,17 @@ class KernelMountIT {
             });
             cluster.awaitHealthy("alpha", 1);
             cluster.run("alpha", "volume create db 256M --replicas 1").expectSuccess();
+            test.accept(cluster, guest);
+        }
+    }
+
+    @ParameterizedTest
+    @MethodSource("dev.lockstep.it.KernelGuest$Kernel#ofTier")
+    void ext4_is_written_without_free_memory_and_grows_after_a_crash_of_the_service(Kernel kernel) throws IOException {
+        run(kernel, ":", (cluster, guest) -> {
             cluster.run("alpha", "volume mount db /db --mkfs ext4").expectSuccess();
-            guest.run("grep '^/dev/nbd0 /mnt/db ext4' /proc/mounts && grep -x 1 /sys/block/nbd0/bdi/strict_limit");
+            guest.run("grep '^/dev/nbd0 /mnt/db ext4' /proc/mounts && grep -x 5 /sys/block/nbd0/bdi/max_ratio");
+            guest.run("uname -r | grep '^6\\.1\\.' || grep -x 1 /sys/block/nbd0/bdi/strict_limit");
 
             // The file is larger than the memory that remains.
             guest.run("""
@@ -133,6 +163,59 @@ class KernelMountIT {
             cluster.run("alpha", "volume mount db@unclean /old").expectSuccess();
             guest.run("grep kept /mnt/old/waiting && kill $server && wait $server");
             guest.run("while ls /sys/block/nbd*/pid; do sleep 0.1; done");
-        }
+        });
+    }
+
+    @SoakOnly
+    @ParameterizedTest
+    @EnumSource
+    void the_next_server_takes_the_devices_of_a_killed_one_back(Kernel kernel) throws IOException {
+        run(kernel, ":", (cluster, guest) -> {
+            cluster.run("alpha", "volume mount db /db --mkfs ext4 -o noinit_itable")
+                    .expectSuccess();
+            cluster.run("alpha", "volume create raw 16M --replicas 1").expectSuccess();
+            cluster.run("alpha", "volume map raw").expectSuccess();
+            guest.run("echo kept >/mnt/db/file && chroot /mnt fsfreeze --freeze /db");
+
+            // Without the guards, the kernel waits even for an emulated JVM.
+            guest.run(STALL_WRITE.formatted("/dev/nbd1", "nbd1"));
+            guest.run("kill -9 $(pidof bash) && kill -9 $server; wait $server\n" + START);
+            guest.run("wait $writer && dd if=/dev/nbd1 count=1 iflag=direct | grep -c y");
+            guest.run("echo continued >>/mnt/db/file && sync /mnt/db/file");
+            cluster.awaitHealthy("alpha", 1);
+            cluster.run("alpha", "volume resize db 512M").expectSuccess();
+            guest.run("test $(df -m /mnt/db | awk 'END { print $2 }') -gt 400");
+        });
+    }
+
+    @SoakOnly
+    @ParameterizedTest
+    @EnumSource
+    void without_a_next_server_a_request_in_flight_fails(Kernel kernel) throws IOException {
+        run(kernel, ":", (cluster, guest) -> {
+            cluster.run("alpha", "volume mount db /db --mkfs ext4").expectSuccess();
+            guest.run("echo kept >/mnt/db/file && sync");
+            guest.run(STALL_WRITE.formatted("/mnt/db/lost", "nbd0"));
+            guest.run("kill -9 $server; began=$(date +%s); ! wait $writer && test $(($(date +%s) - began)) -lt 40");
+            guest.run(START);
+            cluster.run("alpha", "volume unmount db --force").expectSuccess();
+            cluster.run("alpha", "volume mount db /db").expectSuccess();
+            guest.run("grep kept /mnt/db/file && kill $server && wait $server && ! pidof bash");
+        });
+    }
+
+    /// A write that overtakes a `stat` makes the kernel ignore the file's new size.
+    @SoakOnly
+    @Test
+    void a_loop_device_grows_while_it_is_written() throws IOException {
+        run(Kernel.HOST_RELEASE, "rmmod nbd", (cluster, guest) -> {
+            cluster.run("alpha", "volume mount db /db --mkfs ext4").expectSuccess();
+            guest.run("grep '^/dev/loop0 /mnt/db ext4' /proc/mounts");
+            guest.run(
+                    "while [ ! -e stop ]; do dd if=/dev/zero of=/mnt/db/file bs=4k count=100 oflag=direct; done 2>/dev/null &");
+            cluster.run("alpha", "volume resize db 512M").expectSuccess();
+            guest.run("touch stop; wait $! && test $(df -m /mnt/db | awk 'END { print $2 }') -gt 400");
+            cluster.run("alpha", "volume unmount db").expectSuccess();
+        });
     }
 }

@@ -73,11 +73,18 @@ public final class ClaimService implements AutoCloseable {
                 ClaimCalls.BEGIN.serve(it -> begin(it.name())),
                 ClaimCalls.CHECK.serve(this::check),
                 ClaimCalls.DEVICES.serve(_ -> listDevices()),
-                ClaimCalls.GROW_DEVICE.serve(
-                        it -> forward(ClaimCalls.GROW_DEVICE, it).orElse(unmounted)),
+                ClaimCalls.GROW_DEVICE.serve(this::grow),
                 ClaimCalls.FREEZE.serve(it -> forward(ClaimCalls.FREEZE, it).orElse(unmounted)),
                 ClaimCalls.THAW.serve(it ->
                         forward(ClaimCalls.THAW, it).orElseThrow(() -> new IOException("the mount server has ended"))));
+    }
+
+    private ClaimCalls.Applied grow(ClaimCalls.Held held) throws IOException, InterruptedException {
+        Optional<ClaimCalls.Applied> applied = forward(ClaimCalls.GROW_DEVICE, held);
+        if (applied.isEmpty() && server.hasLeftDevices()) {
+            throw new IOException(MountServerLink.STOPPED);
+        }
+        return applied.orElse(new ClaimCalls.Applied(false));
     }
 
     /// A release trusts an empty list, and a mount server whose socket was deleted still has its devices.

@@ -11,7 +11,6 @@ import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.Resizable;
 import dev.lockstep.cluster.call.Network;
 import dev.lockstep.cluster.volume.VolumeCalls;
-import dev.lockstep.cluster.volume.VolumeClaim;
 import dev.lockstep.cluster.volume.VolumeClient;
 import dev.lockstep.colo.volume.ClientServer;
 import dev.lockstep.nbd.Address;
@@ -61,7 +60,9 @@ public final class ClaimedDisk implements BlockDevice, Resizable {
         void run(BlockDevice connection) throws BlockException;
     }
 
-    private final VolumeClaim claim;
+    private final String volume;
+    private final String claim;
+    private final Runnable safeGenerationChanged;
     private final Task.Work<VolumeClient> service;
     private final Network network;
     private final RemoteOptions export;
@@ -81,7 +82,7 @@ public final class ClaimedDisk implements BlockDevice, Resizable {
     private volatile @Nullable BlockDevice connection;
     private volatile long sizeBytes;
 
-    /// Counts the connections. Guarded by `access`, like the two fields after it.
+    /// Counts the connections. Guarded by `access`, like the fields after it.
     private long route;
 
     private @Nullable String generation;
@@ -89,30 +90,78 @@ public final class ClaimedDisk implements BlockDevice, Resizable {
     /// Whether the history has shown a loss of unflushed writes since they were last read back.
     private boolean suspect;
 
+    /// The value of `writtenBytes` when the history last showed such a loss.
+    private long suspectBytes;
+
+    /// Whether the disk continues that of an earlier process, and has not connected yet.
+    private boolean inherited;
+
+    /// The latest generation that is known to have all writes of the earlier ones. It is also read without `access`.
+    private volatile @Nullable String safeGeneration;
+
     /// Creates a disk that is not connected. The caller makes it known to [ClaimCalls#REVOKE], and then calls [#start].
     ///
+    /// @param claim the claim's ID
     /// @param service connects to this host's service
     /// @param export this host's NBD socket
-    public ClaimedDisk(VolumeClaim claim, Task.Work<VolumeClient> service, Network network, Address export) {
+    /// @param safeGenerationChanged runs after each change of [#safeGeneration], on any thread
+    public ClaimedDisk(
+            String volume,
+            String claim,
+            Task.Work<VolumeClient> service,
+            Network network,
+            Address export,
+            Runnable safeGenerationChanged) {
+        this.volume = volume;
         this.claim = claim;
+        this.safeGenerationChanged = safeGenerationChanged;
         this.service = service;
         this.network = network;
-        this.export = RemoteOptions.of(new NbdUri(export, claim.volume() + ClientServer.RESERVED))
+        this.export = RemoteOptions.of(new NbdUri(export, volume + ClientServer.RESERVED))
                 .withWaitersRead();
-        checks = new Loop(claim.volume(), this::checkPeriodically);
+        checks = new Loop(volume, this::checkPeriodically);
     }
 
     /// Confirms the claim with etcd, and connects.
     public void start() throws IOException, InterruptedException {
+        begin();
+        connect();
+    }
+
+    /// The service replies only after the last request of the volume's earlier clients has ended.
+    private void begin() throws IOException, InterruptedException {
         try (VolumeClient client = service.run()) {
-            if (!client.call(ClaimCalls.BEGIN, new VolumeCalls.Named(claim.volume()))
+            if (!client.call(ClaimCalls.BEGIN, new VolumeCalls.Named(volume))
                     .id()
-                    .equals(claim.id())) {
+                    .equals(claim)) {
                 fail(REVOKED);
             }
         }
+    }
+
+    /// Continues the disk of a process that has crashed. The caller may then send requests, and calls [#connect]
+    /// instead of [#start]. The disk fails if an unflushed write of that process may be lost.
+    ///
+    /// @param earlier its last [#safeGeneration]
+    /// @param bytes the size of its device
+    public void inherit(String earlier, long bytes) {
+        inherited = true;
+        generation = earlier;
+        safeGeneration = earlier;
+        sizeBytes = bytes;
+        // The first flush must reach the volume.
+        writtenBytes.set(BLOCK_BYTES);
+    }
+
+    /// Waits until the disk is connected or has failed.
+    public void connect() throws BlockException {
         reconnect(null);
         checks.start();
+    }
+
+    /// Returns what another process needs for [#inherit]; null if it must not continue this disk.
+    public @Nullable String safeGeneration() {
+        return failure.get() == null ? safeGeneration : null;
     }
 
     /// Takes the volume's present size, which only a new connection shows.
@@ -129,6 +178,7 @@ public final class ClaimedDisk implements BlockDevice, Resizable {
     public void fail(String reason) {
         if (failure.compareAndSet(null, reason)) {
             LOG.warn("{}: all requests fail, because {}", description(), reason);
+            safeGenerationChanged.run();
         }
         close();
     }
@@ -141,14 +191,19 @@ public final class ClaimedDisk implements BlockDevice, Resizable {
 
     private ClaimCalls.Verdict check() throws IOException, InterruptedException {
         try (VolumeClient client = service.run()) {
-            ClaimCalls.Verdict verdict =
-                    client.call(ClaimCalls.CHECK, new ClaimCalls.Check(claim.volume(), claim.id(), generation));
+            ClaimCalls.Verdict verdict = client.call(ClaimCalls.CHECK, new ClaimCalls.Check(volume, claim, generation));
             if (verdict.failure() != null) {
                 fail(verdict.failure());
             }
             requireWorking();
             suspect |= verdict.suspect();
+            suspectBytes = verdict.suspect() ? writtenBytes.get() : suspectBytes;
             generation = verdict.generation() == null ? generation : verdict.generation();
+            // A flush that has succeeded proves that the writes before it have survived.
+            if (flushedBytes.get() >= suspectBytes && !Objects.equals(generation, safeGeneration)) {
+                safeGeneration = generation;
+                safeGenerationChanged.run();
+            }
             return verdict;
         }
     }
@@ -185,6 +240,11 @@ public final class ClaimedDisk implements BlockDevice, Resizable {
 
     private boolean tryConnect() {
         try {
+            if (inherited) {
+                // The service forgets the losses that it has recorded when a device begins.
+                ClaimCalls.Verdict _ = check();
+                begin();
+            }
             ClaimCalls.Verdict _ = check();
             BlockDevice fresh = network.open(export);
             connection = fresh;
@@ -201,6 +261,7 @@ public final class ClaimedDisk implements BlockDevice, Resizable {
                 return false;
             }
             suspect = false;
+            inherited = false;
             sizeBytes = fresh.size();
             return true;
         } catch (IOException | InterruptedException | RuntimeException e) {
@@ -211,8 +272,11 @@ public final class ClaimedDisk implements BlockDevice, Resizable {
         }
     }
 
-    /// A write that cannot be read counts as lost.
+    /// A write that cannot be read counts as lost, and so do the unknown ones of an earlier process.
     private boolean hasUnflushedWrites(BlockDevice fresh) throws BlockException {
+        if (inherited) {
+            return false;
+        }
         unflushed.suspect(route);
         try {
             return unflushed.verify(fresh::read, route);
@@ -241,7 +305,10 @@ public final class ClaimedDisk implements BlockDevice, Resizable {
             BlockDevice used = connection;
             try {
                 requireWorking();
-                request.run(Objects.requireNonNull(used));
+                if (used == null) {
+                    throw new BlockException(Kind.GONE, "it is not connected yet");
+                }
+                request.run(used);
                 return;
             } catch (BlockException e) {
                 error = e;
@@ -259,7 +326,7 @@ public final class ClaimedDisk implements BlockDevice, Resizable {
 
     @Override
     public String description() {
-        return "volume " + claim.volume();
+        return "volume " + volume;
     }
 
     @Override

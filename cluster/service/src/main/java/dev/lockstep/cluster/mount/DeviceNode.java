@@ -1,8 +1,11 @@
 package dev.lockstep.cluster.mount;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.file.ExclusiveDevices;
 import dev.lockstep.runtime.Deadline;
 import dev.lockstep.runtime.Task;
+import dev.lockstep.unix.NbdDriver;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.NoSuchFileException;
@@ -12,7 +15,7 @@ import java.time.Duration;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// An NBD or loop device of the kernel. It outlasts a crash of the mount server, and then fails all requests.
+/// An NBD or loop device of the kernel. It outlasts a crash of the mount server.
 ///
 /// @param owner what sysfs shows of its server, which tells it from a later device with the same path
 record DeviceNode(String path, String owner) {
@@ -65,15 +68,33 @@ record DeviceNode(String path, String owner) {
         }
     }
 
-    private int nbdIndex() {
-        return Integer.parseInt(path.substring(NBD.length()));
+    boolean isNbd() {
+        return path.startsWith(NBD);
     }
 
-    void resize(long bytes) throws IOException, InterruptedException {
-        if (path.startsWith(NBD)) {
+    int nbdIndex() {
+        return NbdDriver.indexOf(path);
+    }
+
+    long sizeBytes() throws IOException {
+        return Long.parseLong(Files.readString(attribute(path, "size")).strip()) * SECTOR_BYTES;
+    }
+
+    /// Gives the device the size of its disk, and checks that.
+    ///
+    /// @param file the FUSE file behind a loop device
+    void resize(long bytes, Path file) throws IOException, InterruptedException {
+        if (isNbd()) {
             NbdDriver.resize(nbdIndex(), bytes);
         } else {
+            // Before Linux 6.17, a loop device takes the file's cached size. A `stat` would not do, because FUSE
+            // ignores its result if a write has overtaken it.
+            Programs.run("truncate", "--no-create", "--size=" + bytes, file.toString());
             Programs.run("losetup", "--set-capacity", path);
+        }
+        if (bytes - sizeBytes() >= SECTOR_BYTES) {
+            throw new IOException("%s has %d bytes instead of %d; unmount or unmap the volume, and attach it again"
+                    .formatted(path, sizeBytes(), bytes));
         }
     }
 
@@ -107,7 +128,7 @@ record DeviceNode(String path, String owner) {
 
     void remove() throws IOException, InterruptedException {
         limitDirtyPages(false);
-        if (path.startsWith(NBD)) {
+        if (isNbd()) {
             NbdDriver.disconnect(nbdIndex());
         } else {
             Programs.run("losetup", "--detach", path);

@@ -14,6 +14,8 @@ import dev.lockstep.nbd.server.NbdServer;
 import dev.lockstep.nbd.server.ServerOptions;
 import dev.lockstep.runtime.Task;
 import dev.lockstep.unix.Descriptor;
+import dev.lockstep.unix.NbdDriver;
+import dev.lockstep.unix.NbdGuard;
 import dev.lockstep.unix.UnixSocket;
 import java.io.IOException;
 import java.nio.ByteBuffer;
@@ -22,7 +24,9 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.function.BooleanSupplier;
 import org.jspecify.annotations.Nullable;
 
 /// Serves disks to this host's kernel: through its NBD driver if it has one, and otherwise as FUSE files behind loop
@@ -58,7 +62,7 @@ final class KernelExports {
     ///
     /// @param gate the root of its export
     /// @param stop ends the export, after the device has been removed
-    record Served(DeviceNode node, Gate gate, Task.Action stop) {}
+    record Served(DeviceNode node, Gate gate, BooleanSupplier isDisconnected, Task.Action stop) {}
 
     /// The NBD exports whose handshakes are under way.
     private final Map<String, Export> offered = new ConcurrentHashMap<>();
@@ -85,7 +89,7 @@ final class KernelExports {
     ///
     /// @param file a new path, which FUSE may use
     Served serve(BlockDevice disk, Path file) throws IOException, InterruptedException {
-        Served served = server == null ? serveLoop(disk, file) : serveNbd(server, disk);
+        Served served = server == null ? serveLoop(disk, file) : serveNbd(disk, null);
         served.node().limitDirtyPages(true);
         return served;
     }
@@ -112,6 +116,7 @@ final class KernelExports {
                             .findFirst()
                             .orElseThrow()),
                     export.root(),
+                    () -> false,
                     fuse::close);
         } catch (IOException | InterruptedException | RuntimeException e) {
             fuse.close();
@@ -119,7 +124,11 @@ final class KernelExports {
         }
     }
 
-    private Served serveNbd(NbdServer nbd, BlockDevice disk) throws IOException {
+    /// Serves a disk through the NBD driver.
+    ///
+    /// @param orphan the device on which an earlier process has served it; null for a new device
+    Served serveNbd(BlockDevice disk, @Nullable DeviceNode orphan) throws IOException {
+        NbdServer nbd = Objects.requireNonNull(server);
         Export export = new Export(Names.randomId(), new FilterDevice(disk) {
             @Override
             public long size() {
@@ -128,10 +137,26 @@ final class KernelExports {
         });
         Descriptor[] ends = UnixSocket.pair();
         offered.put(export.name(), export);
-        Task<?> _ = Task.run(disk.description(), () -> nbd.serve(ends[0].number()));
+        Task<?> connection = Task.run(disk.description(), () -> nbd.serve(ends[0].number()));
         try (Descriptor kernel = ends[1]) {
-            int index = NbdDriver.connect(kernel, disk.size(), negotiate(new UnixSocket(kernel), export.name()));
-            return new Served(DeviceNode.at(DeviceNode.NBD + index), export.root(), () -> nbd.hangUp(export));
+            int flags = negotiate(new UnixSocket(kernel), export.name());
+            int index = orphan == null ? NbdDriver.connect(kernel, disk.size(), flags) : orphan.nbdIndex();
+            if (orphan != null) {
+                NbdDriver.reconnect(index, kernel);
+            }
+            NbdGuard guard;
+            try {
+                guard = NbdDriver.timeOutAtExit(index);
+            } catch (IOException e) {
+                if (orphan == null) {
+                    NbdDriver.disconnect(index);
+                }
+                throw e;
+            }
+            return new Served(DeviceNode.at(DeviceNode.NBD + index), export.root(), connection::isDone, () -> {
+                guard.close();
+                nbd.hangUp(export);
+            });
         } finally {
             offered.remove(export.name());
         }

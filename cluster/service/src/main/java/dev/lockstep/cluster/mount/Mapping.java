@@ -12,12 +12,13 @@ import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.claim.ClaimedDisk;
 import dev.lockstep.cluster.snapshot.SnapshotCalls;
 import dev.lockstep.cluster.snapshot.record.SnapshotName;
-import dev.lockstep.cluster.volume.VolumeClaim;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.nbd.client.RemoteOptions;
+import dev.lockstep.runtime.Task;
 import dev.lockstep.unix.MountTable;
+import dev.lockstep.unix.NbdDriver;
 import java.io.IOException;
 import java.nio.file.DirectoryStream;
 import java.nio.file.Files;
@@ -32,35 +33,49 @@ import java.util.Set;
 import java.util.TreeSet;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
 
 /// One source on this host, from its claim to its block device. [MountServer] runs one operation on it at a time; the
 /// queries and [#fail] may be called from any thread.
 final class Mapping {
+    private static final Logger LOG = LoggerFactory.getLogger("lockstep.mount");
     private static final int OVERLAY_CLUSTER_BYTES = 64 << 10;
     private static final Duration SNAPSHOT_RECONNECT_DELAY = Duration.ofMinutes(5);
 
-    /// What the next mount server needs to clean up after a crash.
+    /// What the next mount server needs to take the device back, or to clean up, after a crash.
     ///
     /// @param claim the claim's ID; empty for a read-only source
     /// @param releases whether the claim ends with the mapping
     /// @param node null until there is a device
     /// @param directories where it has been mounted, so that an unmount can be completed
+    /// @param generation the [ClaimedDisk#safeGeneration]; null if the device must not be taken back
     record State(
             String source,
             String claim,
             boolean releases,
             @Nullable DeviceNode node,
-            Set<String> directories) {}
+            Set<String> directories,
+            @Nullable String generation) {}
 
     private final Path stateFile;
+
+    /// Guards the state file, the changes of `state`, and the two flags after that.
+    private final Object lock = new Object();
+
     private volatile State state;
 
-    /// The connection to the source; null before it is opened, and in a mapping of an earlier process.
+    /// Whether [FormatFilter] has an acknowledged write only in memory.
+    private boolean formatting;
+
+    private boolean deleted;
+
+    /// The connection to the source; null before it is opened, and if an earlier process's device is not taken back.
     private volatile @Nullable BlockDevice disk;
 
     private @Nullable BlockDevice overlay;
     private @Nullable FormatFilter content;
-    private KernelExports.@Nullable Served served;
+    private volatile KernelExports.@Nullable Served served;
 
     /// Whether the latest mount was writable.
     private volatile boolean mountedWritable;
@@ -95,11 +110,43 @@ final class Mapping {
     }
 
     private void store(@Nullable DeviceNode node, Set<String> directories) throws IOException {
-        state = new State(state.source(), state.claim(), state.releases(), node, directories);
-        Files.move(
-                Files.writeString(Path.of(stateFile + ".new"), RecordJson.text(state)),
-                stateFile,
-                StandardCopyOption.ATOMIC_MOVE);
+        synchronized (lock) {
+            String generation = disk instanceof ClaimedDisk claimed && !formatting ? claimed.safeGeneration() : null;
+            state = new State(state.source(), state.claim(), state.releases(), node, directories, generation);
+            Files.move(
+                    Files.writeString(Path.of(stateFile + ".new"), RecordJson.text(state)),
+                    stateFile,
+                    StandardCopyOption.ATOMIC_MOVE);
+        }
+    }
+
+    private void storeGeneration() {
+        synchronized (lock) {
+            try {
+                if (state.node() != null && !deleted) {
+                    store(state.node(), state.directories());
+                }
+            } catch (IOException e) {
+                LOG.warn("cannot store the state of {} in {}: {}", state.source(), stateFile, e.getMessage());
+            }
+        }
+    }
+
+    private void setFormatting(boolean next) throws IOException {
+        synchronized (lock) {
+            formatting = next;
+            store(state.node(), state.directories());
+        }
+    }
+
+    /// Formats the disk atomically.
+    void format(Task.Action mkfs) throws IOException, InterruptedException {
+        setFormatting(true);
+        try {
+            content().format(mkfs);
+        } finally {
+            setFormatting(false);
+        }
     }
 
     void recordMount(Path directory, boolean writable) throws IOException {
@@ -109,11 +156,56 @@ final class Mapping {
         store(state.node(), directories);
     }
 
-    void openVolume(MountHost host, VolumeClaim claim) throws IOException, InterruptedException {
-        ClaimedDisk claimed =
-                new ClaimedDisk(claim, host.service(), MountHost.NETWORK, new Address.Unix(host.export()));
+    private ClaimedDisk createDisk(MountHost host) {
+        Address export = new Address.Unix(host.export());
+        return new ClaimedDisk(
+                state.source(), state.claim(), host.service(), MountHost.NETWORK, export, this::storeGeneration);
+    }
+
+    void openVolume(MountHost host) throws IOException, InterruptedException {
+        ClaimedDisk claimed = createDisk(host);
         disk = claimed;
         claimed.start();
+    }
+
+    /// Prepares [#takeBack] if an earlier process has left a volume's working NBD device. It changes nothing outside
+    /// this object.
+    void reopen(MountHost host) throws IOException {
+        Optional<DeviceNode> node = node().filter(DeviceNode::isNbd);
+        if (node.isPresent() && state.generation() != null) {
+            ClaimedDisk claimed = createDisk(host);
+            claimed.inherit(state.generation(), node.get().sizeBytes());
+            disk = claimed;
+            mountedWritable = mounts().stream().anyMatch(it -> !it.readOnly());
+        }
+    }
+
+    /// Serves an earlier process's device again, or lets its requests fail. It waits for the volume without a limit.
+    void takeBack(KernelExports exports) {
+        if (!(disk instanceof ClaimedDisk claimed)) {
+            abandon("the mount server was restarted");
+            return;
+        }
+        try {
+            content = new FormatFilter(claimed);
+            served = exports.serveNbd(content, Objects.requireNonNull(state.node()));
+            claimed.connect();
+        } catch (IOException e) {
+            abandon("the mount server was restarted, and cannot take it back (%s)".formatted(e.getMessage()));
+        }
+    }
+
+    /// Fails all requests, and keeps the kernel from waiting for another mount server.
+    void abandon(String reason) {
+        fail(reason);
+        try {
+            Optional<DeviceNode> node = node().filter(DeviceNode::isNbd);
+            if (node.isPresent()) {
+                NbdDriver.abandon(node.get().nbdIndex());
+            }
+        } catch (IOException e) {
+            LOG.warn("cannot end the requests of {}: {}", state.source(), e.getMessage());
+        }
     }
 
     /// Opens a snapshot or a URI.
@@ -153,8 +245,9 @@ final class Mapping {
 
     void createDevice(KernelExports exports) throws IOException, InterruptedException {
         content = new FormatFilter(Objects.requireNonNull(overlay == null ? disk : overlay));
-        served = exports.serve(content, fuseFile());
-        store(served.node(), Set.of());
+        KernelExports.Served created = exports.serve(content, fuseFile());
+        served = created;
+        store(created.node(), Set.of());
     }
 
     /// Returns the device, unless it does not exist yet, or another program has removed it.
@@ -207,13 +300,14 @@ final class Mapping {
         if (state.node() == null) {
             return null;
         }
-        return disk != null && node().isEmpty()
-                ? "another program has removed it"
-                : switch (disk) {
-                    case ClaimedDisk claimed -> claimed.failure();
-                    case RemoteDevice remote -> remote.failure() == null ? null : "its connection has ended";
-                    case null, default -> "the mount server was restarted";
-                };
+        if (served != null && (node().isEmpty() || served.isDisconnected().getAsBoolean())) {
+            return "another program has removed it";
+        }
+        return switch (disk) {
+            case ClaimedDisk claimed -> claimed.failure();
+            case RemoteDevice remote -> remote.failure() == null ? null : "its connection has ended";
+            case null, default -> "the mount server was restarted";
+        };
     }
 
     /// Fails the waiting requests and all later ones.
@@ -258,8 +352,9 @@ final class Mapping {
         FileSystem fileSystem = fileSystem();
         if (disk instanceof ClaimedDisk claimed && served != null) {
             claimed.updateSize();
-            long _ = served.gate().remeasure();
-            served.node().resize(claimed.size());
+            // Only a FUSE export has the size of its disk.
+            long bytes = Math.min(claimed.size(), served.gate().remeasure());
+            served.node().resize(bytes, fuseFile());
         }
         return fileSystem.grow();
     }
@@ -298,6 +393,9 @@ final class Mapping {
     }
 
     void deleteState() throws IOException {
-        Files.deleteIfExists(stateFile);
+        synchronized (lock) {
+            deleted = true;
+            Files.deleteIfExists(stateFile);
+        }
     }
 }

@@ -163,7 +163,7 @@ record MountRequest(Path directory, @Nullable String mkfs, List<String> options)
                 throw new IOException("it is empty; to format a volume, pass --mkfs ext4 or --mkfs xfs");
             }
             String created = mkfs.equals(MountCalls.ANY_FILE_SYSTEM) ? "ext4" : mkfs;
-            mapping.content().format(() -> fileSystem.create(created));
+            mapping.format(() -> fileSystem.create(created));
             return created;
         } else if (type.equals("xfs") && Superblock.read(mapping.content()).isUnfinishedXfs()) {
             throw unusable(mapping, "it has an unfinished xfs");

@@ -73,7 +73,7 @@ public final class MountServer implements AutoCloseable {
         this.devices = devices;
     }
 
-    /// Starts the server, and returns when it listens. The host's service need not be running.
+    /// Starts the server, and returns when it listens. It waits neither for the host's service nor for a device.
     public static MountServer start(MountHost host) throws IOException, InterruptedException {
         if (Libc.call("geteuid") != 0) {
             throw new IOException("the mount server needs root; run the command as root");
@@ -87,15 +87,33 @@ public final class MountServer implements AutoCloseable {
         int _ = Libc.call("umask", 0077);
         MountServer server = new MountServer(host, Files.createDirectories(directory.resolve(MountServerLink.DEVICES)));
         List<Mapping> remains = Mapping.load(server.devices);
-        remains.forEach(it -> server.mappings.put(it.state().source(), it));
+        for (Mapping mapping : remains) {
+            mapping.reopen(host);
+            server.mappings.put(mapping.state().source(), mapping);
+            server.busy.add(mapping.state().source());
+        }
+        // This fails if the devices belong to a server that is still running.
         server.listen(directory);
         int _ = Libc.call("umask", 0022);
         for (Mapping mapping : remains) {
+            Task<Boolean> _ = Task.onDisk(() -> server.recover(mapping));
+        }
+        return server;
+    }
+
+    /// Runs the first operation on a mapping of an earlier process, whose source is already marked as busy.
+    private boolean recover(Mapping mapping) throws InterruptedException {
+        try {
+            mapping.takeBack(exports);
             for (MountTable.Entry mount : mapping.mounts()) {
                 FileSystem.thawAbandoned(mount);
             }
+        } catch (IOException e) {
+            LOG.warn("cannot thaw {}: {}", mapping.state().source(), e.getMessage());
+        } finally {
+            endOperation(mapping.state().source());
         }
-        return server;
+        return true;
     }
 
     /// The service's socket comes first, because the service takes its absence as proof that no device works.
@@ -145,9 +163,13 @@ public final class MountServer implements AutoCloseable {
         try {
             return work.run();
         } finally {
-            busy.remove(subject);
-            operationEnded.signal();
+            endOperation(subject);
         }
+    }
+
+    private void endOperation(String subject) {
+        busy.remove(subject);
+        operationEnded.signal();
     }
 
     private MountCalls.Attachment attach(MountCalls.Attach request) throws IOException, InterruptedException {
@@ -180,14 +202,15 @@ public final class MountServer implements AutoCloseable {
                                 claim == null ? "" : claim.id(),
                                 claim != null && !request.claimed(),
                                 null,
-                                Set.of()));
+                                Set.of(),
+                                null));
         mappings.put(request.source(), mapping);
         try {
             if (existing == null) {
                 if (claim == null) {
                     mapping.openReadOnly(host, mount != null);
                 } else {
-                    mapping.openVolume(host, claim);
+                    mapping.openVolume(host);
                 }
                 mapping.createDevice(exports);
             }
@@ -402,7 +425,7 @@ public final class MountServer implements AutoCloseable {
             Thread.currentThread().interrupt();
         } finally {
             forRoot.close();
-            mappings.values().forEach(it -> it.fail(MountServerLink.STOPPED));
+            mappings.values().forEach(it -> it.abandon(MountServerLink.STOPPED));
             forService.close();
         }
     }

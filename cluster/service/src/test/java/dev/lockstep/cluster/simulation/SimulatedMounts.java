@@ -13,8 +13,10 @@ import dev.lockstep.runtime.Time;
 import java.io.IOException;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Optional;
 import java.util.TreeMap;
+import java.util.function.Supplier;
 
 /// A host's mount server without a kernel: it has the real [ClaimedDisk]s, and outlives the service.
 public final class SimulatedMounts implements MountServerLink {
@@ -39,12 +41,35 @@ public final class SimulatedMounts implements MountServerLink {
     public ClaimedDisk map(String volume, boolean force) throws IOException, InterruptedException {
         try (ClusterClient client = host.client()) {
             VolumeClaim claim = client.call(ClaimCalls.CLAIM, new ClaimCalls.Claim(volume, null, force));
-            ClaimedDisk disk = new ClaimedDisk(claim, host::client, host.network(), Site.EXPORT);
+            ClaimedDisk disk = createDisk(volume, claim.id());
             disks.put(claim.id(), disk);
             volumes.put(claim.id(), volume);
             disk.start();
             return disk;
         }
+    }
+
+    private ClaimedDisk createDisk(String volume, String claim) {
+        return new ClaimedDisk(volume, claim, host::client, host.network(), Site.EXPORT, () -> {});
+    }
+
+    /// Ends a disk as a crash of the mount server does, and returns the step with which the next server takes it back.
+    public Supplier<ClaimedDisk> crash(ClaimedDisk disk) {
+        String claim = disks.entrySet().stream()
+                .filter(it -> it.getValue().equals(disk))
+                .findFirst()
+                .orElseThrow()
+                .getKey();
+        String generation = Objects.requireNonNull(disk.safeGeneration());
+        disks.remove(claim);
+        disk.close();
+        return () -> {
+            ClaimedDisk next = createDisk(Objects.requireNonNull(volumes.get(claim)), claim);
+            next.inherit(generation, disk.size());
+            disks.put(claim, next);
+            Task<?> _ = Task.run("take back", next::connect);
+            return next;
+        };
     }
 
     /// Closes a disk, and releases its volume.

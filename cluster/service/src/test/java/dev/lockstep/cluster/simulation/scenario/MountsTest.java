@@ -8,6 +8,7 @@ import static dev.lockstep.cluster.simulation.scenario.VolumeSite.write;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertNotEquals;
+import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -38,6 +39,7 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Collection;
 import java.util.List;
+import java.util.function.Supplier;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 
@@ -142,6 +144,43 @@ class MountsTest {
             cluster.kill(ALL);
             cluster.start(ALL);
             write(disk, 3);
+        });
+    }
+
+    @Test
+    void the_next_mount_server_continues_a_device_unless_the_volume_was_taken() throws IOException {
+        VolumeSite.run(3, cluster -> {
+            ClaimedDisk first = createOnAlpha(cluster);
+            // A crash whose writes have been verified does not count.
+            first.write(0, ByteBuffer.allocate(512), WriteFlag.NONE);
+            cluster.kill(ALL);
+            cluster.start(ALL);
+            write(first, 3);
+            Time.sleep(Duration.ofSeconds(6));
+            ClaimedDisk second = mounts(cluster, "alpha").crash(first).get();
+            write(second, 4);
+            assertWritten(second, 1, 2, 3, 4);
+
+            Supplier<ClaimedDisk> restart = mounts(cluster, "alpha").crash(second);
+            mounts(cluster, "bravo").unmap(VOLUME, mounts(cluster, "bravo").map(VOLUME, true));
+            assertRejected(ClaimedDisk.REVOKED, () -> write(restart.get(), 5));
+        });
+    }
+
+    @Test
+    void the_next_mount_server_fails_a_device_whose_unflushed_writes_may_be_lost() throws IOException {
+        VolumeSite.run(3, cluster -> {
+            String member = cluster.create(1).getFirst();
+            String holder = member.equals("alpha") ? "bravo" : "alpha";
+            ClaimedDisk disk = mounts(cluster, holder).map(VOLUME, false);
+            disk.write(8192, ByteBuffer.allocate(4096).put(0, (byte) 1), WriteFlag.NONE);
+            Supplier<ClaimedDisk> restart = mounts(cluster, holder).crash(disk);
+            cluster.kill(holder);
+            cluster.site().host(member).powerOff();
+            ClaimedDisk next = restart.get();
+            cluster.start(member, holder);
+            assertRejected("lost writes", next::flush);
+            assertNull(next.safeGeneration());
         });
     }
 
