@@ -31,6 +31,7 @@ public abstract class TrackerContract {
     enum Change {
         WRITE,
         WRITE_NOW,
+        RECORD,
         ZERO,
         DISCARD
     }
@@ -75,6 +76,11 @@ public abstract class TrackerContract {
         return false;
     }
 
+    /// Whether the tracker's fast path is a record, so that it declines every [BlockDevice#writeNow].
+    protected boolean needsRecord() {
+        return false;
+    }
+
     @BeforeEach
     void fillTheDisk() throws BlockException {
         BlockDeviceContract.fill(disk, original);
@@ -95,7 +101,7 @@ public abstract class TrackerContract {
     private void check(Change change, boolean failing) throws Exception {
         try (BlockDevice tracker = track(new Gate(new DecliningDevice(new FailingDisk())))) {
             assertFalse(isTracked());
-            boolean isAdmitted = change != Change.WRITE_NOW || !marksDurably();
+            boolean isAdmitted = change != Change.WRITE_NOW || !(marksDurably() || needsRecord());
             fails = failing;
             if (failing && isAdmitted) {
                 assertThrows(BlockException.class, () -> apply(change, tracker));
@@ -113,6 +119,7 @@ public abstract class TrackerContract {
         switch (change) {
             case WRITE -> tracker.write(OFFSET, ByteBuffer.allocate(LENGTH), WriteFlag.NONE);
             case WRITE_NOW -> assertFalse(tracker.writeNow(OFFSET, ByteBuffer.allocate(LENGTH)));
+            case RECORD -> Records.write(tracker, OFFSET, ByteBuffer.allocate(LENGTH), WriteFlag.NONE, 1);
             case ZERO -> tracker.zero(OFFSET, LENGTH, WriteFlag.NONE);
             case DISCARD -> tracker.discard(OFFSET, LENGTH);
         }
@@ -123,9 +130,21 @@ public abstract class TrackerContract {
         try (BlockDevice tracker = track(new Gate(disk))) {
             apply(Change.WRITE, tracker);
             // A background task may hold the range briefly.
-            await().pollDelay(Duration.ZERO)
-                    .untilAsserted(() -> assertTrue(tracker.writeNow(OFFSET, ByteBuffer.allocate(LENGTH))));
+            await().pollDelay(Duration.ZERO).untilAsserted(() -> assertTrue(writesFast(tracker)));
             assertTrue(tracker.readNow(OFFSET, ByteBuffer.allocate(LENGTH)));
         }
+    }
+
+    private boolean writesFast(BlockDevice tracker) throws BlockException {
+        if (!needsRecord()) {
+            return tracker.writeNow(OFFSET, ByteBuffer.allocate(LENGTH));
+        }
+        WriteRecord record = new WriteRecord();
+        Pending started = tracker.startWriteNow(record, OFFSET, ByteBuffer.allocate(LENGTH));
+        if (started != null) {
+            record.leave();
+            started.await();
+        }
+        return started != null;
     }
 }

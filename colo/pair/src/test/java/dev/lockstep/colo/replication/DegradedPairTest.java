@@ -16,6 +16,11 @@ class DegradedPairTest extends TrackerContract {
     }
 
     @Override
+    protected boolean needsRecord() {
+        return true;
+    }
+
+    @Override
     protected boolean isTracked() {
         return primary.outOfSync().bytes() > 0;
     }
