@@ -36,12 +36,15 @@ public final class DirtyBitmaps {
     private volatile long size;
     private final Map<String, Listed> byName = new ConcurrentHashMap<>();
 
+    /// Guards `recording`, and setting `marked`. Never held during I/O.
+    private final ReentrantLock lock = new ReentrantLock();
+
     /// The number of bitmaps that have ever been listed.
     private long listed;
 
     private int persistentCount;
 
-    /// The enabled bitmaps. Guarded by this object's monitor.
+    /// The enabled bitmaps.
     private final Set<DirtyBitmap> recording = new LinkedHashSet<>();
 
     /// What `recording` would take if all bits were set.
@@ -132,10 +135,15 @@ public final class DirtyBitmaps {
         }
     }
 
-    private synchronized DirtyBitmap[] copyRecording() {
-        DirtyBitmap[] copy = recording.toArray(DirtyBitmap[]::new);
-        marked = copy;
-        return copy;
+    private DirtyBitmap[] copyRecording() {
+        lock.lock();
+        try {
+            DirtyBitmap[] copy = recording.toArray(DirtyBitmap[]::new);
+            marked = copy;
+            return copy;
+        } finally {
+            lock.unlock();
+        }
     }
 
     /// Whether writes have to be marked.
@@ -345,33 +353,43 @@ public final class DirtyBitmaps {
     }
 
     /// Adds or replaces the bitmap of a name, or removes it if `now` is null.
-    private synchronized void list(String name, @Nullable Listed now) {
-        Listed old = now == null ? byName.remove(name) : byName.put(name, now);
-        if (old != null) {
-            persistentCount -= old.bitmap().isPersistent() ? 1 : 0;
-            recordingBytes -=
-                    recording.remove(old.bitmap()) ? bytes(old.bitmap().granularityBits()) : 0;
-            edited |= old.bitmap().isPersistent();
+    private void list(String name, @Nullable Listed now) {
+        lock.lock();
+        try {
+            Listed old = now == null ? byName.remove(name) : byName.put(name, now);
+            if (old != null) {
+                persistentCount -= old.bitmap().isPersistent() ? 1 : 0;
+                recordingBytes -=
+                        recording.remove(old.bitmap()) ? bytes(old.bitmap().granularityBits()) : 0;
+                edited |= old.bitmap().isPersistent();
+            }
+            if (now != null) {
+                count(now.bitmap());
+                edited |= now.bitmap().isPersistent();
+            }
+            publish();
+        } finally {
+            lock.unlock();
         }
-        if (now != null) {
-            count(now.bitmap());
-            edited |= now.bitmap().isPersistent();
-        }
-        publish();
     }
 
     /// Replaces all bitmaps.
-    private synchronized void put(List<DirtyBitmap> all) {
-        byName.keySet().retainAll(all.stream().map(DirtyBitmap::name).collect(Collectors.toSet()));
-        recording.clear();
-        recordingBytes = 0;
-        persistentCount = 0;
-        for (DirtyBitmap bitmap : all) {
-            byName.put(bitmap.name(), new Listed(listed++, bitmap));
-            count(bitmap);
+    private void put(List<DirtyBitmap> all) {
+        lock.lock();
+        try {
+            byName.keySet().retainAll(all.stream().map(DirtyBitmap::name).collect(Collectors.toSet()));
+            recording.clear();
+            recordingBytes = 0;
+            persistentCount = 0;
+            for (DirtyBitmap bitmap : all) {
+                byName.put(bitmap.name(), new Listed(listed++, bitmap));
+                count(bitmap);
+            }
+            edited = true;
+            publish();
+        } finally {
+            lock.unlock();
         }
-        edited = true;
-        publish();
     }
 
     private void count(DirtyBitmap bitmap) {

@@ -15,17 +15,19 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Function;
 import java.util.function.UnaryOperator;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
-/// The edges of a [Graph]. They are changed under this object's monitor and can be read without a lock. The caller
-/// holds the graph's lock for a change that is checked.
+/// The edges of a [Graph]. They are changed under `lock` and can be read without it. The caller holds the graph's lock
+/// for a change that is checked.
 final class Edges {
     private static final Comparator<EdgeInfo> NEWEST_FIRST =
             Comparator.comparingLong(EdgeInfo::number).reversed();
 
+    private final ReentrantLock lock = new ReentrantLock();
     private final Map<Gate, EdgeInfo> uses = new ConcurrentHashMap<>();
 
     /// The values of `uses` by their target, the newest first. The lists are immutable and not empty.
@@ -50,11 +52,16 @@ final class Edges {
     }
 
     /// Adds an edge or replaces its description. A reader always finds the edge at its old or its new target.
-    private synchronized void put(EdgeInfo use) {
-        EdgeInfo old = uses.put(use.gate(), use);
-        index(use.target(), use.gate(), use);
-        if (old != null && !old.target().equals(use.target())) {
-            index(old.target(), use.gate(), null);
+    private void put(EdgeInfo use) {
+        lock.lock();
+        try {
+            EdgeInfo old = uses.put(use.gate(), use);
+            index(use.target(), use.gate(), use);
+            if (old != null && !old.target().equals(use.target())) {
+                index(old.target(), use.gate(), null);
+            }
+        } finally {
+            lock.unlock();
         }
     }
 
@@ -67,8 +74,13 @@ final class Edges {
         byTarget.compute(target, (_, _) -> list.isEmpty() ? null : List.copyOf(list));
     }
 
-    private synchronized void update(Gate edge, UnaryOperator<EdgeInfo> change) {
-        Optional.ofNullable(uses.get(edge)).map(change).ifPresent(this::put);
+    private void update(Gate edge, UnaryOperator<EdgeInfo> change) {
+        lock.lock();
+        try {
+            Optional.ofNullable(uses.get(edge)).map(change).ifPresent(this::put);
+        } finally {
+            lock.unlock();
+        }
     }
 
     /// The node that a new root connects to. A shared writer is routed through the filters that must see its
@@ -88,12 +100,18 @@ final class Edges {
     }
 
     /// Removes an edge and returns its description, or null if it is unknown.
-    synchronized @Nullable EdgeInfo remove(Gate edge) {
-        EdgeInfo use = uses.remove(edge);
-        if (use != null) {
-            index(use.target(), edge, null);
+    @Nullable
+    EdgeInfo remove(Gate edge) {
+        lock.lock();
+        try {
+            EdgeInfo use = uses.remove(edge);
+            if (use != null) {
+                index(use.target(), edge, null);
+            }
+            return use;
+        } finally {
+            lock.unlock();
         }
-        return use;
     }
 
     /// Sets the parent of an edge; null makes it a root.
