@@ -6,6 +6,7 @@ import dev.lockstep.block.QemuLink;
 import dev.lockstep.block.format.MappingLog;
 import dev.lockstep.block.open.NamePolicy;
 import dev.lockstep.block.posix.DelayedExit;
+import dev.lockstep.block.posix.Libc;
 import dev.lockstep.cli.backup.BackupCommand;
 import dev.lockstep.cli.cluster.ClusterCommand;
 import dev.lockstep.cli.cluster.CsiCommand;
@@ -117,7 +118,7 @@ public final class Main implements Callable<Integer> {
     private Main() {}
 
     /// Runs one command and exits with its status.
-    public static void main(String[] typed) throws InterruptedException {
+    public static void main(String[] typed) {
         StandardStreams.occupy();
         GarbageLimit.startIfEnabled();
         String[] arguments =
@@ -126,9 +127,11 @@ public final class Main implements Callable<Integer> {
         EarlyEnd.expect(arguments);
         int status;
         try {
-            Preloading preloading = new Preloading(arguments);
+            if (arguments.length > 0 && arguments[0].equals("img")) {
+                // Bind the C library in parallel with parsing. In a server, the signal thread does this.
+                Thread _ = Thread.ofPlatform().daemon().start(() -> Libc.function("open"));
+            }
             CommandLine commandLine = commandLineFor(arguments);
-            preloading.await();
             if (arguments.length > 0 && PRIVATE_COMMANDS.contains(arguments[0]) && !CalledAs.PROCESS.keepsUmask()) {
                 SocketAccess.restrictUmask();
             }

@@ -66,11 +66,8 @@ final class Rehearsal {
                 Main.main(words);
             } else if (words[0].equals("hosts")) {
                 rehearseCluster(List.of(words).subList(1, words.length));
-            } else {
-                new Preloading(words).await();
-                if (ServerProcess.runEmbedded(() -> Main.execute(words), Rehearsal::stop) != 0) {
-                    throw new IllegalStateException("the training command failed: " + commands[at]);
-                }
+            } else if (ServerProcess.runEmbedded(() -> Main.execute(words), Rehearsal::stop) != 0) {
+                throw new IllegalStateException("the training command failed: " + commands[at]);
             }
         }
     }
