@@ -15,8 +15,15 @@ import java.util.concurrent.ConcurrentLinkedQueue;
 /// hangs on a frozen file system, so files do not share it. Thread-safe.
 ///
 /// They omit `RWF_NOWAIT`, with which Linux rejects every write that would have to update the file's modification time.
+/// The call can therefore wait for the disk, and on some file systems, such as FUSE, it executes the whole write. It
+/// then starts a pause of the file's [InlineWrites].
 final class DirectWrites implements WriteRecord.Step {
     private final Queue<Transfer> queued = new ConcurrentLinkedQueue<>();
+    private final InlineWrites pauses;
+
+    DirectWrites(InlineWrites pauses) {
+        this.pauses = pauses;
+    }
 
     /// Adds a write of an aligned buffer to a record. [NativeAio] must be available.
     ///
@@ -43,7 +50,8 @@ final class DirectWrites implements WriteRecord.Step {
             batch.add(transfer);
         }
         if (!batch.isEmpty()) {
-            Objects.requireNonNull(NativeAio.shared()).submit(batch, /* mayWait= */ true);
+            NativeAio aio = Objects.requireNonNull(NativeAio.shared());
+            pauses.submitAndLearn(() -> aio.submit(batch, /* mayWait= */ true));
         }
         return true;
     }

@@ -59,7 +59,7 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
     private final IoPool pool = new IoPool();
     private final InlineReads inlineReads = new InlineReads();
     private final InlineWrites inlineWrites = new InlineWrites();
-    private final DirectWrites directWrites = new DirectWrites();
+    private final DirectWrites directWrites = new DirectWrites(inlineWrites);
     private final FileSync syncs;
     private final Flusher flusher;
     private final RangeLock blockLock;
@@ -311,8 +311,9 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
         long end = offset + source.remaining();
         boolean isDirect = usesNativeAio && !cache.writeThrough() && source.isDirect() && NativeAio.shared() != null;
         // Linux makes a write wait for the others if it extends the file, or covers a part of a block.
-        boolean isPrompt = end <= size() && ((offset | end) & PAGE_MASK) == 0 && !inlineWrites.hasSlowRequests();
-        if (!isDirect || !isPrompt || closed.get() || !guard.beginChange(end)) {
+        boolean isParallel = end <= size() && ((offset | end) & PAGE_MASK) == 0;
+        boolean isPrompt = isDirect && isParallel && inlineWrites.allowsWriteAt(System.nanoTime());
+        if (!isPrompt || closed.get() || !guard.beginChange(end)) {
             return null;
         }
         Completion<Boolean> written = directWrites.start(record, file.fd(), offset, source);

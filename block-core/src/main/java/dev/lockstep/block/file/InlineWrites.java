@@ -19,6 +19,8 @@ import org.jspecify.annotations.Nullable;
 /// for one second after a slow write. The pause is many times the wait, so a hung disk takes little
 /// of the thread's time.
 ///
+/// The submission of [DirectWrites] can block too, and has the same pauses.
+///
 /// A virtual thread that blocks here pins its carrier, so one carrier is always left free.
 final class InlineWrites {
     /// A write that takes longer may have blocked. Copying 64 KiB takes about 20 us, and waiting
@@ -28,6 +30,7 @@ final class InlineWrites {
     /// A write that takes longer counts as blocked; preemption does not last that long.
     private static final long BLOCKED_NANOS = 100_000_000;
 
+    private static final long UNCOUNTED = -1;
     private static final long SUSPICION_NANOS = 1_000_000_000;
     private static final long PAUSE_MIN_NANOS = 10_000_000;
 
@@ -66,7 +69,7 @@ final class InlineWrites {
             return store(fd, pipe, address, length, offset);
         }
         long begin = System.nanoTime();
-        if (slowRequests.get() != 0 || begin - pausedUntilNanos < 0) {
+        if (!allowsWriteAt(begin)) {
             return -1;
         }
         if (!Thread.currentThread().isVirtual()) {
@@ -82,18 +85,40 @@ final class InlineWrites {
         }
     }
 
+    /// Whether a write is unlikely to block at a time, which is a value of [System#nanoTime].
+    boolean allowsWriteAt(long nanos) {
+        return slowRequests.get() == 0 && nanos - pausedUntilNanos >= 0;
+    }
+
+    /// Makes a call that submits direct writes, and starts a pause if it blocks.
+    void submitAndLearn(Runnable submit) {
+        long begin = System.nanoTime();
+        long waitsBefore = countWaits(begin);
+        submit.run();
+        learn(begin, waitsBefore);
+    }
+
     private long writeAndLearn(long begin, int fd, @Nullable PagePipe pipe, long address, long length, long offset) {
-        boolean suspected = begin - suspectedUntilNanos < 0;
-        long waitsBefore = suspected ? Posix.waitsOfThread() : 0;
+        long waitsBefore = countWaits(begin);
         long written = store(fd, pipe, address, length, offset);
+        learn(begin, waitsBefore);
+        return written;
+    }
+
+    /// Returns the thread's voluntary context switches, or [#UNCOUNTED] unless a write has recently been slow.
+    private long countWaits(long nanos) {
+        return nanos - suspectedUntilNanos < 0 ? Posix.waitsOfThread() : UNCOUNTED;
+    }
+
+    /// Starts a pause if the call that has just returned has blocked.
+    private void learn(long begin, long waitsBefore) {
         long end = System.nanoTime();
         if (end - begin >= LONG_NANOS) {
             suspectedUntilNanos = end + SUSPICION_NANOS;
-            if (end - begin >= BLOCKED_NANOS || (suspected && Posix.waitsOfThread() != waitsBefore)) {
+            if (end - begin >= BLOCKED_NANOS || (waitsBefore != UNCOUNTED && Posix.waitsOfThread() != waitsBefore)) {
                 pause(begin, end);
             }
         }
-        return written;
     }
 
     private static long store(int fd, @Nullable PagePipe pipe, long address, long length, long offset) {
