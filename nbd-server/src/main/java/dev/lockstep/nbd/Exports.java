@@ -134,7 +134,7 @@ public interface Exports {
     }
 
     /// Whether an export of a [replicated][#isReplicated] server is the disk of a secondary. Its writes and flushes run
-    /// on a [dev.lockstep.block.WriteBatch].
+    /// in a [dev.lockstep.block.WriteBatch].
     default boolean isReplica(Export export) {
         return false;
     }

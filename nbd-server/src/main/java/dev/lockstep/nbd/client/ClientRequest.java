@@ -230,10 +230,10 @@ final class ClientRequest implements Pending, WriteRecord.Reply {
         return waiter != null && waiterReads && expectsReply() && !isSettled();
     }
 
-    /// Wakes the waiting thread if it may read replies.
+    /// Wakes the waiting thread if it may read replies. That is never the caller, which has just stopped reading.
     boolean wakeToRead() {
         Thread thread = isReadByWaiter() ? waiter : reader;
-        boolean reads = thread != null && !isSettled();
+        boolean reads = thread != null && !thread.equals(Thread.currentThread()) && !isSettled();
         if (reads) {
             LockSupport.unpark(thread);
         }

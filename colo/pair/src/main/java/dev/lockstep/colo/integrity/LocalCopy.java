@@ -213,7 +213,6 @@ public final class LocalCopy {
     }
 
     /// Whether a write needs [#checkEdges]. It does not block.
-    /// Whether [#checkEdges] has anything to check. It does not block.
     public boolean hasEdges(long offset, long length) {
         return splitsTooManyRanges(offset, length)
                 || ((offset | length) % UNIT_BYTES != 0 && checksums().isPresent());
