@@ -24,8 +24,9 @@ class ObservedDeviceTest extends TrackerContract {
         });
     }
 
+    /// A record that the disk declines is observed too, before the blocking write.
     @Override
     protected boolean isTracked() {
-        return calls.equals(List.of("before", "after"));
+        return String.join(" ", calls).matches("before after( before after)?");
     }
 }
