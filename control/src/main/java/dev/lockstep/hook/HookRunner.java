@@ -1,5 +1,6 @@
 package dev.lockstep.hook;
 
+import dev.lockstep.unix.ChildEnvironment;
 import java.io.File;
 import java.io.IOException;
 import java.lang.ProcessBuilder.Redirect;
@@ -53,7 +54,7 @@ public final class HookRunner {
         // ID is the child's PID.
         List<String> line = new ArrayList<>(List.of("setsid", "--"));
         line.addAll(command);
-        ProcessBuilder builder = new ProcessBuilder(line)
+        ProcessBuilder builder = ChildEnvironment.withoutTuning(new ProcessBuilder(line))
                 .redirectInput(Redirect.from(new File("/dev/null")))
                 .redirectOutput(Redirect.DISCARD)
                 .redirectError(Redirect.INHERIT);

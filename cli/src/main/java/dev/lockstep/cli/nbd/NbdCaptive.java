@@ -7,6 +7,7 @@ import dev.lockstep.cli.server.PrivateSocket;
 import dev.lockstep.cli.server.ServerProcess;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.unix.ChildEnvironment;
 import java.io.Closeable;
 import java.io.IOException;
 import java.nio.file.Path;
@@ -61,7 +62,8 @@ final class NbdCaptive implements ServerProcess.Ending, Closeable {
         if (command == null) {
             return;
         }
-        ProcessBuilder builder = new ProcessBuilder("sh", "-c", command).inheritIO();
+        ProcessBuilder builder = ChildEnvironment.withoutTuning(new ProcessBuilder("sh", "-c", command))
+                .inheritIO();
         if (!Urls.redact(command).equals(command)) {
             // Unlike the shell's arguments, its environment is hidden from other users.
             builder.command("sh", "-c", "eval \"$LOCKSTEP_RUN\"").environment().put("LOCKSTEP_RUN", command);

@@ -50,6 +50,14 @@ class LauncherIT {
         Files.delete(program);
     }
 
+    @ParameterizedTest
+    @CsvSource({"'', unset", "7, 7"})
+    void a_child_inherits_only_the_users_tuning_of_malloc(String given, String inherited) {
+        String check = "test ${MALLOC_ARENA_MAX-unset} = " + inherited;
+        Lockstep.run(Map.of("MALLOC_ARENA_MAX", given), "nbd", "-f", "raw", "--run", check, "null-co://")
+                .expectSuccess();
+    }
+
     @Test
     void an_invalid_java_home_is_ignored() {
         Map<String, String> nowhere = Map.of("JAVA_HOME", "/nonexistent");

@@ -5,6 +5,7 @@ import dev.lockstep.metrics.Queries;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpClient;
+import dev.lockstep.unix.ChildEnvironment;
 import java.io.BufferedReader;
 import java.io.File;
 import java.io.IOException;
@@ -71,7 +72,7 @@ public final class Qemu implements Queries, AutoCloseable {
         List<String> wrapped = new ArrayList<>(List.of("setsid", "setpriv", "--pdeathsig", "KILL", "--"));
         wrapped.addAll(command);
         LOG.debug("starting {}", wrapped);
-        process = new ProcessBuilder(wrapped)
+        process = ChildEnvironment.withoutTuning(new ProcessBuilder(wrapped))
                 .redirectInput(new File("/dev/null"))
                 .redirectOutput(ProcessBuilder.Redirect.INHERIT)
                 .start();
