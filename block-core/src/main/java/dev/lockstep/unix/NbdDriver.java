@@ -8,6 +8,9 @@ import java.lang.foreign.MemorySegment;
 import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
 import java.nio.charset.StandardCharsets;
+import java.util.Objects;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionException;
 import java.util.stream.Stream;
 
 /// The kernel's NBD driver, through generic netlink; the numbers are those of `<linux/nbd-netlink.h>`. Unlike
@@ -74,6 +77,24 @@ public final class NbdDriver {
     /// @param socket a connection that has completed its handshake
     /// @param flags the export's transmission flags
     public static int connect(Descriptor socket, long sizeBytes, int flags) throws IOException {
+        // The device's `pid` in sysfs is the connecting thread's ID, which must tell it from earlier devices with the
+        // same index. A thread of a pool would repeat its ID.
+        CompletableFuture<Integer> index = new CompletableFuture<>();
+        Thread.ofPlatform().name("nbd connect").start(() -> {
+            try {
+                index.complete(connectOnThisThread(socket, sizeBytes, flags));
+            } catch (IOException | RuntimeException | Error e) {
+                index.completeExceptionally(e);
+            }
+        });
+        try {
+            return index.join();
+        } catch (CompletionException e) {
+            throw new IOException(Objects.requireNonNull(e.getCause()).getMessage(), e);
+        }
+    }
+
+    private static int connectOnThisThread(Descriptor socket, long sizeBytes, int flags) throws IOException {
         ByteBuffer reply = call(
                 family(),
                 CONNECT,

@@ -139,6 +139,8 @@ class KernelMountIT {
         run(kernel, ":", (cluster, guest) -> {
             cluster.run("alpha", "volume mount db /db --mkfs ext4").expectSuccess();
             guest.run("grep '^/dev/nbd0 /mnt/db ext4' /proc/mounts && grep -x 5 /sys/block/nbd0/bdi/max_ratio");
+            // A thread that remained could give a later device the same owner.
+            guest.run("owner=$(cat /sys/block/nbd0/pid) && test ! -e /proc/$owner");
             guest.run("uname -r | grep '^6\\.1\\.' || grep -x 1 /sys/block/nbd0/bdi/strict_limit");
 
             // The file is larger than the memory that remains.
