@@ -339,7 +339,7 @@ class HostileServerTest {
             BlockException failure =
                     assertThrows(BlockException.class, () -> device.read(OFFSET, ByteBuffer.allocate(BYTES)));
             assertEquals(Kind.IO, failure.kind());
-            assertMessageContains("EIO (b a d)", failure);
+            assertMessageContains("EIO (b\\033a\\nd)", failure);
             device.flush();
         }
     }

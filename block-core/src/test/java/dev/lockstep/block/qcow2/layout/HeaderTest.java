@@ -143,7 +143,7 @@ class HeaderTest {
         bytes.putLong(72, 1L << 42 | 1L << 63);
         int entry = 112 + 8;
         bytes.put(entry + 1, (byte) 42).put(entry + 2, "time travel\n\0".getBytes(StandardCharsets.US_ASCII));
-        assertKind(Kind.UNSUPPORTED, "unsupported features: time travel?, incompatible bit 63", () -> parse(bytes));
+        assertKind(Kind.UNSUPPORTED, "unsupported features: time travel\\n, incompatible bit 63", () -> parse(bytes));
     }
 
     @ParameterizedTest
