@@ -182,7 +182,12 @@ final class ClusterCache {
                 ByteBuffer cluster = contents;
                 if (cluster == null) {
                     cluster = BufferPool.SHARED.take(clusterBytes);
-                    loader.load(cluster.slice());
+                    try {
+                        loader.load(cluster.slice());
+                    } catch (BlockException | RuntimeException e) {
+                        BufferPool.SHARED.release(cluster);
+                        throw e;
+                    }
                     contents = cluster;
                 }
                 return cluster;

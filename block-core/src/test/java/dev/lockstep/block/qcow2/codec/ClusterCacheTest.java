@@ -8,6 +8,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Seeds;
+import java.lang.foreign.MemorySegment;
 import java.nio.ByteBuffer;
 import java.util.ArrayList;
 import java.util.List;
@@ -113,6 +114,21 @@ class ClusterCacheTest {
                     }));
         }
         assertEquals(3, read(cache, 3));
+    }
+
+    @Test
+    void a_failed_load_returns_its_buffer_to_the_pool() {
+        ClusterCache cache = new ClusterCache(4096);
+        List<Long> addresses = new ArrayList<>();
+        for (int turn = 0; turn < 2; turn++) {
+            assertThrows(
+                    BlockException.class,
+                    () -> cache.read(3, 0, ByteBuffer.allocate(1), cluster -> {
+                        addresses.add(MemorySegment.ofBuffer(cluster).address());
+                        throw new BlockException(Kind.CORRUPT, "damaged");
+                    }));
+        }
+        assertEquals(addresses.getFirst(), addresses.getLast());
     }
 
     @Test
