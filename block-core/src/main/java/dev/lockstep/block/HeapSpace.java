@@ -1,6 +1,7 @@
 package dev.lockstep.block;
 
 import dev.lockstep.block.BlockException.Kind;
+import java.util.concurrent.locks.ReentrantLock;
 
 /// Refuses work that would fill the heap, where an [OutOfMemoryError] could hit any thread. Thread-safe.
 public final class HeapSpace {
@@ -14,6 +15,18 @@ public final class HeapSpace {
 
     /// What must stay free for requests, and as much again each for caches and for monitor commands.
     private static final long RESERVE = Math.min(HEAP / 8, 64 << 20);
+
+    /// A collection that ends in a refusal is not repeated for this many times its duration.
+    private static final int PAUSE_FACTOR = 10;
+
+    /// Guards: `liveBytes` and `pauseEndNanos`. Held during a collection, so that waiting callers share its result.
+    private static final ReentrantLock LOCK = new ReentrantLock();
+
+    /// The heap's use after the last collection that ended in a refusal.
+    private static long liveBytes;
+
+    /// The [System#nanoTime] until which `liveBytes` counts as current.
+    private static long pauseEndNanos = System.nanoTime();
 
     private HeapSpace() {}
 
@@ -38,10 +51,7 @@ public final class HeapSpace {
     ///
     /// @param remedy an alternative to more memory, for the message
     public static void require(long bytes, String what, String remedy) throws BlockException {
-        if (isShortOf(bytes)) {
-            System.gc();
-        }
-        if (isShortOf(bytes)) {
+        if (!fits(usedBytes(), bytes) && !fitsAfterCollection(bytes)) {
             throw new BlockException(
                     Kind.NO_MEMORY,
                     "the Java heap of %d MiB has no space for %s. %s, or raise it with LOCKSTEP_JAVA_OPTS=-Xmx..."
@@ -49,8 +59,37 @@ public final class HeapSpace {
         }
     }
 
-    private static boolean isShortOf(long bytes) {
+    /// Collects garbage, unless a recent collection has shown that the live data leaves no space for `bytes`.
+    private static boolean fitsAfterCollection(long bytes) {
+        LOCK.lock();
+        try {
+            if (fits(usedBytes(), bytes)) {
+                return true;
+            }
+            long began = System.nanoTime();
+            if (began - pauseEndNanos < 0 && !fits(liveBytes, bytes)) {
+                return false;
+            }
+            System.gc();
+            long used = usedBytes();
+            if (fits(used, bytes)) {
+                return true;
+            }
+            long ended = System.nanoTime();
+            liveBytes = used;
+            pauseEndNanos = ended + PAUSE_FACTOR * (ended - began);
+            return false;
+        } finally {
+            LOCK.unlock();
+        }
+    }
+
+    private static boolean fits(long usedBytes, long bytes) {
+        return usedBytes + bytes <= HEAP - RESERVE;
+    }
+
+    private static long usedBytes() {
         Runtime runtime = Runtime.getRuntime();
-        return runtime.totalMemory() - runtime.freeMemory() + bytes > HEAP - RESERVE;
+        return runtime.totalMemory() - runtime.freeMemory();
     }
 }
