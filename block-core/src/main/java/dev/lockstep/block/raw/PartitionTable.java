@@ -124,8 +124,8 @@ public final class PartitionTable {
 
     /// Reads the table of a disk whose sector size is not specified.
     ///
-    /// An MBR does not record that size, so it is the device's, or else 512 bytes. If the table also fits the
-    /// disk with the other usual size, the partitions' contents can confirm the assumed size. They never select
+    /// An MBR does not record that size, so it is the device's, or else 512 bytes. If the table is also intact
+    /// with the other usual size, the partitions' contents confirm or refute the assumed size. They never select
     /// the other one, because a guest writes them.
     ///
     /// @param deviceSectorBytes the sector size of the disk's block device, or 0 if it has none
@@ -140,12 +140,15 @@ public final class PartitionTable {
         PartitionTable assumed = new PartitionTable(disk, assumedBytes);
         PartitionTable other = new PartitionTable(disk, otherBytes);
         // Damage with both sizes, as on a truncated disk, rules out neither.
-        if (assumed.damage == null && (other.damage != null || other.requiredBytes() > disk.size())) {
+        if (assumed.damage == null && other.damage != null) {
             return assumed;
         }
         int forAssumed = assumed.countKnownContents();
         int forOther = other.countKnownContents();
-        boolean winsTie = deviceSectorBytes != 0 || (forOther == 0 && assumed.hasUsualStart());
+        // A table that does not fit with the other size is weaker evidence than contents: the disk may be truncated.
+        boolean fitsOnlyAssumed = assumed.damage == null && other.requiredBytes() > disk.size();
+        boolean looksUsual = forOther == 0 && assumed.hasUsualStart();
+        boolean winsTie = deviceSectorBytes != 0 || fitsOnlyAssumed || looksUsual;
         if (forAssumed > forOther || (forAssumed == forOther && winsTie)) {
             return assumed;
         }
@@ -245,7 +248,10 @@ public final class PartitionTable {
         }
         for (Partition extended :
                 partitions.stream().filter(Partition::extended).toList()) {
-            readLogical(extended, sectorBytes);
+            // After a damaged chain, the numbers of the next one are unknown.
+            if (damage == null) {
+                readLogical(extended, sectorBytes);
+            }
         }
     }
 

@@ -216,6 +216,27 @@ class PartitionTableTest {
     }
 
     @Test
+    void a_truncated_disk_with_large_sectors_is_not_read_with_small_ones() throws BlockException {
+        putMbrEntry(0, 0, LINUX, 8, 64);
+        putMbrEntry(0, 1, LINUX, 72, 1000);
+        assertEquals(64 * SECTOR, PartitionTable.detect(disk(), 0).open(1).size());
+
+        image.put(8 * 4096, "XFSB".getBytes(StandardCharsets.US_ASCII));
+        BlockException error = assertThrows(BlockException.class, () -> PartitionTable.detect(disk(), 0));
+        assertTrue(String.valueOf(error.getMessage()).contains("--sector-size 4096"), error::toString);
+    }
+
+    @Test
+    void a_second_chain_does_not_take_the_numbers_of_a_broken_one() throws BlockException {
+        putChain(2);
+        putMbrEntry(0, 2, EXTENDED, 2000, 48);
+        putMbrEntry(2000, 0, LINUX, 1, 1);
+        assertEquals("2001+1", range(7));
+        image.putShort(102 * SECTOR + 510, (short) 0);
+        assertRejected(6, "is damaged at offset 52224");
+    }
+
+    @Test
     void a_long_chain_costs_a_bounded_number_of_reads() throws BlockException {
         putChain(900);
         FaultDevice counted = new FaultDevice(disk());
