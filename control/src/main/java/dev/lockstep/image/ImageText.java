@@ -1,6 +1,6 @@
 package dev.lockstep.image;
 
-import dev.lockstep.block.file.BriefCalls;
+import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.open.Formats;
 import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.Option;
@@ -178,7 +178,7 @@ public final class ImageText {
         // A quorum must start although a child's file system hangs. Both drivers open either kind of file.
         boolean isDevice = name.startsWith("/dev/")
                 ? isBlockDevice(name)
-                : BriefCalls.test(name, LOOKUP_TIMEOUT, () -> isBlockDevice(name));
+                : FileCalls.testWithin(name, LOOKUP_TIMEOUT, () -> isBlockDevice(name));
         return Options.EMPTY.with("driver", isDevice ? "host_device" : "file").with("filename", name);
     }
 

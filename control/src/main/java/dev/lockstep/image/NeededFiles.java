@@ -5,7 +5,6 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.clientlib.LibraryDevice;
-import dev.lockstep.block.file.BriefCalls;
 import dev.lockstep.block.file.FileOptions.Aio;
 import dev.lockstep.block.file.ImageSite;
 import dev.lockstep.block.graph.ExportClient;
@@ -221,7 +220,7 @@ public final class NeededFiles {
 
     /// Whether a Lockstep server reports one image for two exports. A server that does not reply proves nothing.
     private static boolean isSameImage(BlockDevice target, BlockDevice needed) {
-        return BriefCalls.test(List.of(target, needed), LOOKUP_TIMEOUT, () -> {
+        return FileCalls.testWithin(List.of(target, needed), LOOKUP_TIMEOUT, () -> {
             String handle = handleOf(target);
             return !handle.isEmpty() && handle.equals(handleOf(needed));
         });
@@ -264,7 +263,8 @@ public final class NeededFiles {
         File file = new File(target);
         return target.equals(needed)
                 || ((file.isFile() && file.length() == 0)
-                        ? BriefCalls.test(List.of(target, needed), LOOKUP_TIMEOUT, () -> isSameFile(target, needed))
+                        ? FileCalls.testWithin(
+                                List.of(target, needed), LOOKUP_TIMEOUT, () -> isSameFile(target, needed))
                         : isSameFile(target, needed));
     }
 

@@ -5,7 +5,6 @@ import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.QemuLink;
 import dev.lockstep.block.Urls;
 import dev.lockstep.block.WriteFlag;
-import dev.lockstep.block.file.BriefCalls;
 import dev.lockstep.block.file.ByteLocks;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.ImageIdentity;
@@ -83,7 +82,7 @@ public final class OverlayRecords implements NamePolicy.Records {
             // A web server's file cannot be written, so it needs no protection.
             if (!Urls.isUrl(part)) {
                 // The record of the whole name suffices to open the image.
-                boolean _ = BriefCalls.test(List.of(image, part), CHILD_TIMEOUT, () -> tryAdd(image, part));
+                boolean _ = FileCalls.testWithin(List.of(image, part), CHILD_TIMEOUT, () -> tryAdd(image, part));
             }
         }
     }
@@ -129,7 +128,7 @@ public final class OverlayRecords implements NamePolicy.Records {
     }
 
     static boolean responds(String file) {
-        return BriefCalls.test(new File(file), CHILD_TIMEOUT, () -> new File(file).length() >= 0);
+        return FileCalls.testWithin(new File(file), CHILD_TIMEOUT, () -> new File(file).length() >= 0);
     }
 
     /// Resolves the links to a file. Those to a device stay, as their targets may change at a reboot.

@@ -48,8 +48,8 @@ public final class ImageFiles {
             return List.of();
         } else if (node.bare() instanceof FileDevice file && node.driver().matches("file|host_device")) {
             Path name = Path.of(node.filename()).toAbsolutePath();
-            boolean isLost =
-                    !name.startsWith("/dev/fdset") && BriefCalls.test(file, LOOKUP_TIMEOUT, () -> isLost(name, file));
+            boolean isLost = !name.startsWith("/dev/fdset")
+                    && FileCalls.testWithin(file, LOOKUP_TIMEOUT, () -> isLost(name, file));
             return isLost ? List.of(name.toString()) : List.of();
         }
         return node.children().entrySet().stream()

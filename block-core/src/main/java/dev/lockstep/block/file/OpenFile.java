@@ -2,6 +2,7 @@ package dev.lockstep.block.file;
 
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
+import dev.lockstep.block.FileCalls;
 import java.time.Duration;
 import java.util.Set;
 import java.util.concurrent.atomic.AtomicLong;
@@ -79,7 +80,7 @@ record OpenFile(
     }
 
     private void refreshAttributes() {
-        boolean _ = local || BriefCalls.test(lock, ATTRIBUTES_TIMEOUT, () -> Posix.fetchAttributes(fd));
+        boolean _ = local || FileCalls.testWithin(lock, ATTRIBUTES_TIMEOUT, () -> Posix.fetchAttributes(fd));
     }
 
     /// Returns the disk's size: the length rounded up to a sector. The padding reads as zeroes.

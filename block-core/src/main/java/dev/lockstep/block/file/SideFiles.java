@@ -64,7 +64,8 @@ public final class SideFiles {
     public static void createImage(Path file, List<Path> sources, int mask) throws IOException {
         // A quorum's child may be missing, or hang.
         List<Path> present = sources.stream()
-                .filter(it -> BriefCalls.test(List.of(SideFiles.class, it), LOOKUP_TIMEOUT, () -> Files.exists(it)))
+                .filter(it ->
+                        FileCalls.testWithin(List.of(SideFiles.class, it), LOOKUP_TIMEOUT, () -> Files.exists(it)))
                 .toList();
         FileCalls.run(() -> {
             boolean hasModel = !present.isEmpty() && Files.isRegularFile(present.getFirst());
@@ -98,7 +99,7 @@ public final class SideFiles {
 
     /// A file whose drive hangs counts as having a list.
     private static boolean hasAccessList(Path file) {
-        return !BriefCalls.test(List.of(ACCESS_LIST, file), LOOKUP_TIMEOUT, () -> {
+        return !FileCalls.testWithin(List.of(ACCESS_LIST, file), LOOKUP_TIMEOUT, () -> {
             try (Arena arena = Arena.ofConfined()) {
                 return Libc.call("getxattr", Libc.text(arena, file.toString()), Libc.text(arena, ACCESS_LIST)) <= 0;
             }

@@ -1,6 +1,6 @@
 package dev.lockstep.block.format;
 
-import dev.lockstep.block.file.BriefCalls;
+import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.file.ImageSite;
 import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.Gate;
@@ -69,7 +69,7 @@ record MappingLogStorage(Gate image, @Nullable Gate dataFile) {
     private static String handleOf(@Nullable ImageSite site) {
         AtomicReference<String> handle = new AtomicReference<>("");
         if (site != null) {
-            boolean _ = BriefCalls.test(handle, INSPECTION_TIMEOUT, () -> {
+            boolean _ = FileCalls.testWithin(handle, INSPECTION_TIMEOUT, () -> {
                 try {
                     ImageSite.Report report = site.inspect(false);
                     handle.set(report.has(ImageSite.Trait.TRANSIENT) ? "" : report.handle());

@@ -6,7 +6,6 @@ import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.QemuLink;
 import dev.lockstep.block.StoredNames;
 import dev.lockstep.block.Urls;
-import dev.lockstep.block.file.BriefCalls;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.text.ShellWords;
@@ -238,7 +237,7 @@ public record NamePolicy(
                 .filter(place -> file != null && place.startsWith("/"))
                 .anyMatch(place -> image.places().size() == 1
                         ? isBeside(file, place)
-                        : BriefCalls.test(List.of(place, name), CHILD_TIMEOUT, () -> isBeside(file, place)));
+                        : FileCalls.testWithin(List.of(place, name), CHILD_TIMEOUT, () -> isBeside(file, place)));
     }
 
     private static boolean isBeside(@Nullable Path file, String image) {

@@ -6,12 +6,12 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.Capabilities.Support;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.Pending;
 import dev.lockstep.block.Polling;
 import dev.lockstep.block.RangeSet;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.WriteRecord;
-import dev.lockstep.block.file.BriefCalls;
 import dev.lockstep.block.file.ImageSite;
 import dev.lockstep.block.graph.ExportIdentity;
 import dev.lockstep.block.graph.Redundant;
@@ -430,7 +430,7 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
             // Unlike a file's attributes, the size of its file system always comes from the server.
             if (file != null
                     && (voter.isOverdue()
-                            || !BriefCalls.test(
+                            || !FileCalls.testWithin(
                                     voter, childTimeout(), () -> file.toFile().getTotalSpace() >= 0))) {
                 throw new BlockException(
                         BlockException.Kind.TIMEOUT,

@@ -2,9 +2,9 @@ package dev.lockstep.control.lookup;
 
 import dev.lockstep.block.Attempts;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.Urls;
 import dev.lockstep.block.bitmap.DirtyBitmap;
-import dev.lockstep.block.file.BriefCalls;
 import dev.lockstep.block.file.ImageSite;
 import dev.lockstep.block.graph.ClientWrites;
 import dev.lockstep.block.graph.Gate;
@@ -421,7 +421,7 @@ public final class ExportTable {
                 .toList();
         if (client.device().size() >= 512
                 && !exports.isEmpty()
-                && BriefCalls.test(
+                && FileCalls.testWithin(
                         client,
                         PROBE_TIMEOUT,
                         () -> IntStream.range(0, PROBE_ROUNDS).allMatch(_ -> receivesRead(exports, client)))) {

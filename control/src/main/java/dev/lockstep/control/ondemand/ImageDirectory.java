@@ -2,7 +2,6 @@ package dev.lockstep.control.ondemand;
 
 import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.QemuLink;
-import dev.lockstep.block.file.BriefCalls;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.open.FormatGuess;
 import dev.lockstep.block.open.ImageName;
@@ -113,7 +112,7 @@ public final class ImageDirectory implements DiskSource {
 
     /// However many clients ask for a file that hangs, it holds one thread.
     private static void requireResponse(Path path) throws IOException {
-        if (!BriefCalls.test(path, LOOKUP_TIMEOUT, () -> path.toFile().length() >= 0)) {
+        if (!FileCalls.testWithin(path, LOOKUP_TIMEOUT, () -> path.toFile().length() >= 0)) {
             throw new IOException("%s does not respond; check its drive".formatted(path));
         }
     }

@@ -2,7 +2,6 @@ package dev.lockstep.control.ondemand;
 
 import dev.lockstep.block.AtomicFile;
 import dev.lockstep.block.FileCalls;
-import dev.lockstep.block.file.BriefCalls;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
 import dev.lockstep.block.file.SideFiles;
@@ -86,7 +85,7 @@ public final class KeptOverlays implements DiskSource {
         Path file = directory.resolve(owner.fileName());
         var failure = new AtomicReference<>(new IOException("%s cannot be created; check its drive".formatted(file)));
         // One client's connections share this call, so only one of them creates the file.
-        boolean exists = BriefCalls.test(file, CREATION_TIMEOUT, () -> {
+        boolean exists = FileCalls.testWithin(file, CREATION_TIMEOUT, () -> {
             try {
                 createIfMissing(file);
                 return true;

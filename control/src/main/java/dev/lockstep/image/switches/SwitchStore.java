@@ -3,7 +3,6 @@ package dev.lockstep.image.switches;
 import dev.lockstep.block.AtomicFile;
 import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.FileCalls;
-import dev.lockstep.block.file.BriefCalls;
 import dev.lockstep.block.file.ByteLocks;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.ImageIdentity;
@@ -125,7 +124,7 @@ public record SwitchStore(List<Path> directories) {
     /// Runs a call on a thread of its own, and returns nothing if it is late.
     public static <T> Optional<T> within(Duration timeout, FileCalls.Call<T, IOException> call) throws IOException {
         AtomicReference<FileCalls.Call<T, IOException>> outcome = new AtomicReference<>();
-        boolean ended = BriefCalls.test(outcome, timeout, () -> {
+        boolean ended = FileCalls.testWithin(outcome, timeout, () -> {
             try {
                 T result = call.run();
                 outcome.set(() -> result);

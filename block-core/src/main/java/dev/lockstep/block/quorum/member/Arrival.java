@@ -5,7 +5,6 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.FileCalls;
-import dev.lockstep.block.file.BriefCalls;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.FileVersion;
 import dev.lockstep.block.file.ImageSite;
@@ -142,7 +141,7 @@ public record Arrival(
         Queue<FileVersion> found = new ConcurrentLinkedQueue<>();
         for (Voter child : children) {
             // A file that hangs costs its time-out when it is opened.
-            boolean _ = BriefCalls.test(
+            boolean _ = FileCalls.testWithin(
                     child, briefTimeout(io), () -> found.add(inspectFile(child).version()));
         }
         return found.stream().filter(it -> !it.identity().isEmpty()).toList();
@@ -159,7 +158,7 @@ public record Arrival(
         for (ChildSource child : children) {
             ImageSite site = child.file() == null ? null : child.site();
             if (site != null) {
-                boolean _ = BriefCalls.test(child, briefTimeout(io), () -> {
+                boolean _ = FileCalls.testWithin(child, briefTimeout(io), () -> {
                     try {
                         StateRecord record = new StateCopy(site, "").read().record();
                         return record != null && found.add(record);
