@@ -280,7 +280,6 @@ public final class Daemon implements Closeable {
     /// Undoes [#list].
     public void unlist(String id) {
         table.unlist(id);
-        nodes.forgetClosed();
     }
 
     /// Returns the objects that nodes, servers and monitors can refer to.

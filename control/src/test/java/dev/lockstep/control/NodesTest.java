@@ -59,6 +59,27 @@ class NodesTest {
     }
 
     @Test
+    void a_filter_does_not_inherit_the_options_of_a_closed_node_with_its_name() throws Exception {
+        try (Monitored daemon = new Monitored(directory)) {
+            JsonNode _ = daemon.run("blockdev-add", "{'driver': 'null-co', 'node-name': 'source'}");
+            JsonNode _ = daemon.run("blockdev-add", "{'driver': 'null-co', 'node-name': 'target'}");
+            JsonNode _ = daemon.run("blockdev-add", """
+                    {'driver': 'raw', 'node-name': 'parent',
+                     'file': {'driver': 'null-co', 'node-name': 'reused', 'cache': {'no-flush': true}}}""");
+            JsonNode _ = daemon.run("blockdev-del", "{'node-name': 'parent'}");
+            JsonNode _ = daemon.run("blockdev-backup", """
+                    {'job-id': 'job', 'device': 'source', 'target': 'target', 'sync': 'none',
+                     'filter-node-name': 'reused'}""");
+            List<Boolean> skipsFlushes = daemon.run("query-named-block-nodes", "{}")
+                    .valueStream()
+                    .filter(node -> node.path("node-name").asString().equals("reused"))
+                    .map(node -> node.at("/cache/no-flush").asBoolean())
+                    .toList();
+            assertEquals(List.of(false), skipsFlushes);
+        }
+    }
+
+    @Test
     void disks_are_unlocked_once_quit_is_answered() throws Exception {
         try (Monitored daemon = new Monitored(directory)) {
             daemon.closeOnQuit();

@@ -30,12 +30,12 @@ import dev.lockstep.image.OpenImage;
 import dev.lockstep.image.OverlayRecords;
 import dev.lockstep.qmp.QmpException;
 import java.util.ArrayList;
-import java.util.HashSet;
+import java.util.Collections;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import java.util.WeakHashMap;
 import java.util.concurrent.ConcurrentHashMap;
-import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Consumer;
 import java.util.regex.Pattern;
 import java.util.stream.Stream;
@@ -52,9 +52,6 @@ public final class NodeCommands {
 
     private static final Pattern NAME = Pattern.compile("[A-Za-z][A-Za-z0-9._-]{0,30}");
 
-    /// A large graph is swept for closed nodes only so often that each opening or closing pays for this many.
-    private static final int SWEPT_PER_CALL = 32;
-
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.daemon");
 
     private final Names names;
@@ -64,13 +61,14 @@ public final class NodeCommands {
     private final DiskSwitches switches;
     private final Consumer<Node> onOpen;
 
-    /// The options with which each node was opened, by node name.
-    private final Map<String, Options> opened = new ConcurrentHashMap<>();
-
-    private final AtomicInteger callsSinceSweep = new AtomicInteger();
+    /// The options with which each node was opened. A later node with the same name does not inherit them.
+    private final Map<Node, NamedOptions> opened = Collections.synchronizedMap(new WeakHashMap<>());
 
     /// The nodes that the monitor owns. It removes no others.
     private final Set<String> owned = ConcurrentHashMap.newKeySet();
+
+    /// A node's options. They no longer apply once the node is renamed, as it is when its role in a pair changes.
+    private record NamedOptions(String nodeName, Options options) {}
 
     /// Arguments of `blockdev-del`.
     record Deletion(@Argument("The node to remove.") String nodeName) {}
@@ -166,7 +164,7 @@ public final class NodeCommands {
     /// @param kept nodes that stay open during the reopen, although they would close with their
     ///     users
     public Options present(Node node, Set<Node> kept) throws QmpException {
-        Options found = opened.get(node.name());
+        Options found = findOptions(node);
         if (found == null) {
             throw new QmpException(
                     "Node %s was opened implicitly by %s; to change it, open it separately with a node-name"
@@ -177,7 +175,7 @@ public final class NodeCommands {
 
     /// Returns the cache and discard options that a new overlay inherits from a node.
     public Options policies(Node node) {
-        Options known = opened.get(node.name());
+        Options known = findOptions(node);
         if (known == null) {
             Gate edge = node.children().get("backing");
             Node backing = edge == null ? null : graph.target(edge);
@@ -193,7 +191,7 @@ public final class NodeCommands {
 
     /// Returns the options with which a node was opened; empty if they are unknown.
     public Options described(Node node) {
-        Options known = opened.get(node.name());
+        Options known = findOptions(node);
         if (known != null) {
             return known;
         }
@@ -204,6 +202,11 @@ public final class NodeCommands {
                 .flatMap(edge -> Stream.ofNullable(edge.openedNodes().get(node)))
                 .findFirst()
                 .orElse(Options.EMPTY);
+    }
+
+    private @Nullable Options findOptions(Node node) {
+        NamedOptions known = opened.get(node);
+        return known != null && known.nodeName().equals(node.name()) ? known.options() : null;
     }
 
     /// The file names of the nodes as they are now.
@@ -219,7 +222,8 @@ public final class NodeCommands {
     /// Returns whether any node's options refer to an object.
     public boolean usesObject(String object) {
         return graph.nodes().stream()
-                .anyMatch(node -> mentions(opened.getOrDefault(node.name(), Options.EMPTY), object));
+                .flatMap(node -> Stream.ofNullable(findOptions(node)))
+                .anyMatch(options -> mentions(options, object));
     }
 
     private static boolean mentions(Options options, String object) {
@@ -278,25 +282,13 @@ public final class NodeCommands {
         OpenImage.warnOfGuesses(found);
         Node root = found.root();
         found.leaveToGraph();
-        forgetClosed();
         found.options().forEach(this::describe);
         return root;
     }
 
-    /// Drops the options of the nodes that have closed. Other threads may describe new nodes meanwhile.
-    public void forgetClosed() {
-        if (callsSinceSweep.incrementAndGet() * SWEPT_PER_CALL < opened.size()) {
-            return;
-        }
-        callsSinceSweep.set(0);
-        Set<String> closed = new HashSet<>(opened.keySet());
-        graph.nodes().forEach(node -> closed.remove(node.name()));
-        closed.forEach(opened::remove);
-    }
-
     /// Records the options of an open node.
     public void describe(Node node, Options options) {
-        opened.put(node.name(), options);
+        opened.put(node, new NamedOptions(node.name(), options));
         if (node.bare() instanceof QuorumDevice quorum) {
             QuorumEdge.setReopener(quorum, new ChildReopener(graph, this));
         }
@@ -312,7 +304,6 @@ public final class NodeCommands {
         } finally {
             if (graph.node(node.name()) == null) {
                 owned.remove(node.name());
-                opened.remove(node.name());
             }
         }
     }
