@@ -1,5 +1,7 @@
 package dev.lockstep.unix;
 
+import java.util.function.Supplier;
+import java.io.UncheckedIOException;
 import static java.lang.foreign.ValueLayout.JAVA_BYTE;
 
 import java.io.IOException;
@@ -79,16 +81,15 @@ public final class NbdDriver {
     public static int connect(Descriptor socket, long sizeBytes, int flags) throws IOException {
         // The device's `pid` in sysfs is the connecting thread's ID, which must tell it from earlier devices with the
         // same index. A thread of a pool would repeat its ID.
-        CompletableFuture<Integer> index = new CompletableFuture<>();
-        Thread.ofPlatform().name("nbd connect").start(() -> {
+        Supplier<Integer> connect = () -> {
             try {
-                index.complete(connectOnThisThread(socket, sizeBytes, flags));
-            } catch (IOException | RuntimeException | Error e) {
-                index.completeExceptionally(e);
+                return connectOnThisThread(socket, sizeBytes, flags);
+            } catch (IOException e) {
+                throw new UncheckedIOException(e.getMessage(), e);
             }
-        });
+        };
         try {
-            return index.join();
+            return CompletableFuture.supplyAsync(connect, Thread.ofPlatform().name("nbd connect")::start).join();
         } catch (CompletionException e) {
             throw new IOException(Objects.requireNonNull(e.getCause()).getMessage(), e);
         }
