@@ -1,10 +1,9 @@
 package dev.lockstep.unix;
 
-import java.util.function.Supplier;
-import java.io.UncheckedIOException;
 import static java.lang.foreign.ValueLayout.JAVA_BYTE;
 
 import java.io.IOException;
+import java.io.UncheckedIOException;
 import java.lang.foreign.Arena;
 import java.lang.foreign.MemorySegment;
 import java.nio.ByteBuffer;
@@ -13,6 +12,7 @@ import java.nio.charset.StandardCharsets;
 import java.util.Objects;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
+import java.util.function.Supplier;
 import java.util.stream.Stream;
 
 /// The kernel's NBD driver, through generic netlink; the numbers are those of `<linux/nbd-netlink.h>`. Unlike
@@ -89,7 +89,8 @@ public final class NbdDriver {
             }
         };
         try {
-            return CompletableFuture.supplyAsync(connect, Thread.ofPlatform().name("nbd connect")::start).join();
+            return CompletableFuture.supplyAsync(connect, Thread.ofPlatform().name("nbd connect")::start)
+                    .join();
         } catch (CompletionException e) {
             throw new IOException(Objects.requireNonNull(e.getCause()).getMessage(), e);
         }
