@@ -20,6 +20,7 @@ import dev.lockstep.qmp.QmpServer;
 import java.io.Closeable;
 import java.io.IOException;
 import java.nio.file.Path;
+import java.time.Duration;
 import java.time.InstantSource;
 import java.util.List;
 import java.util.concurrent.atomic.AtomicLong;
@@ -175,7 +176,7 @@ record QuorumSession(
             percent.set(100
                     * job.path("current-progress").asLong()
                     / Math.max(1, job.path("total-progress").asLong()));
-            Thread.sleep(pauseMillis);
+            Thread.sleep(Duration.ofMillis(pauseMillis));
         }
     }
 

@@ -1,6 +1,5 @@
 package dev.lockstep.nbd.server.transmission;
 
-import dev.lockstep.block.WriteRecord;
 import dev.lockstep.block.WriteRecord.Progress;
 import dev.lockstep.block.WriteRecord.Reply;
 import dev.lockstep.unix.LoopThreads.LeadLost;
