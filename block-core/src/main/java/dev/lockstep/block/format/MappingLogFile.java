@@ -4,6 +4,7 @@ import static java.nio.file.LinkOption.NOFOLLOW_LINKS;
 import static java.nio.file.StandardOpenOption.READ;
 import static java.nio.file.StandardOpenOption.WRITE;
 
+import dev.lockstep.block.posix.Libc;
 import java.io.IOException;
 import java.lang.foreign.Arena;
 import java.lang.foreign.MemorySegment;
@@ -25,6 +26,9 @@ import org.jspecify.annotations.Nullable;
 ///
 /// A killed process leaves exactly the stores that it has executed. Records are therefore written first, and then
 /// published by one store of the range, and they need no checksum.
+///
+/// A store hangs in its page fault while the file system is frozen. In Java code, that would stop the whole process at
+/// its next garbage collection, so the C library makes every store. It copies an aligned word in one piece.
 final class MappingLogFile {
     private static final long MAGIC = 0x474f4c50414d534cL; // LSMAPLOG
     private static final long VERSION = 1;
@@ -48,6 +52,10 @@ final class MappingLogFile {
     private static final int FIRST_BYTES = 256 << 10;
     private static final int BYTES_MAX = 16 << 20;
 
+    private static final Libc.Function MEMMOVE = Libc.function("memmove");
+
+    private final MemorySegment storedWord = Arena.ofAuto().allocate(ValueLayout.JAVA_LONG);
+    private final MemorySegment errno = Arena.ofAuto().allocate(Libc.ERRNO_BYTES, Libc.ERRNO_BYTES);
     private final Path path;
     private final Object inode;
     private final FileChannel channel;
@@ -205,9 +213,7 @@ final class MappingLogFile {
     void drop(int records) {
         publish(first + records, end);
         if (count() <= first) {
-            MemorySegment memory = mapping.memory();
-            long bytes = (word(end) - word(first)) * Long.BYTES;
-            MemorySegment.copy(memory, word(first) * Long.BYTES, memory, word(0) * Long.BYTES, bytes);
+            store(word(0), mapping.memory().address() + word(first) * Long.BYTES, word(end) - word(first));
             publish(0, count());
         }
     }
@@ -227,7 +233,17 @@ final class MappingLogFile {
     }
 
     private void put(long word, long value) {
-        mapping.memory().setAtIndex(ValueLayout.JAVA_LONG, word, value);
+        storedWord.set(ValueLayout.JAVA_LONG, 0, value);
+        store(word, storedWord.address(), 1);
+    }
+
+    /// Copies words from an address to an index of the file.
+    private void store(long word, long source, long words) {
+        MemorySegment target = mapping.memory().asSlice(word * Long.BYTES, words * Long.BYTES);
+        if (!target.scope().isAlive()) {
+            throw new IllegalStateException(path + " is no longer mapped");
+        }
+        long _ = MEMMOVE.call(errno, target.address(), source, target.byteSize(), 0, 0, 0);
     }
 
     /// Closes and deletes the file.

@@ -9,6 +9,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.NeedsRoot;
+import dev.lockstep.block.Pending;
 import dev.lockstep.block.Ports;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.quorum.QuorumSettings;
@@ -96,6 +97,30 @@ class HungFilesIT extends HungFilesFixture {
         assertTimeoutPreemptively(Duration.ofSeconds(30), () -> new Writes(client).verify());
         files.thaw();
         checkServes(uri);
+    }
+
+    /// The freeze makes the next store to the image's mapping log hang in a page fault.
+    @Test
+    void a_frozen_qcow2_image_does_not_stop_a_garbage_collection() throws Exception {
+        mount(Kind.FROZEN);
+        String image = files.root.resolve("a.qcow2").toString();
+        Tool.succeed("img", "create", "-f", "qcow2", image, "8M");
+        int port = Ports.free();
+        Lockstep server = serve(port, "--format=qcow2", image);
+        RemoteDevice client = connect(uri("nbd", ""));
+        client.write(0, ByteBuffer.allocate(4096).putInt(0, 1), WriteFlag.NONE);
+        files.hang();
+        Pending late = client.startWrite(0, ByteBuffer.allocate(4096).putInt(0, 2), WriteFlag.NONE);
+        awaitHealth(port, ".*no response within 5 seconds");
+
+        String jcmd = System.getProperty("java.home") + "/bin/jcmd";
+        Process collection = new ProcessBuilder(jcmd, "" + server.pid(), "GC.run").start();
+        boolean hasEnded = collection.waitFor(Duration.ofSeconds(30));
+        files.thaw();
+
+        assertTrue(hasEnded);
+        assertEquals(0, collection.exitValue());
+        late.await();
     }
 
     @Test
