@@ -5,29 +5,50 @@ import static dev.lockstep.block.Units.SECTOR_BYTES;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.BufferPool;
 import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.Capabilities.Support;
 import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.Pending;
+import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.WriteRecord;
 import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.crypto.SectorCipher;
 import dev.lockstep.block.format.HostFile;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Resizable;
+import dev.lockstep.block.graph.SharedAlignment;
 import java.nio.ByteBuffer;
 import java.util.List;
 import java.util.Set;
 import java.util.concurrent.locks.ReentrantLock;
+import org.jspecify.annotations.Nullable;
 
 /// The decrypted view of a file from some offset on: the payload of a LUKS volume, or the whole file of
 /// a qcow2 image, whose clusters are encrypted by host offset.
 ///
-/// Every range is reported as data, because a hole in the file does not decrypt to zeroes.
-public final class LuksDevice implements BlockDevice, Resizable {
+/// Every range is reported as data, because a hole in the file does not decrypt to zeroes. The exception is a volume
+/// with a [ThinMark]. There a sector of zeroes stands for itself, so that holes, trims and block status pass through.
+public final class LuksDevice implements BlockDevice, Resizable, SharedAlignment {
+    /// Provides the cipher at the first blocking request. If it fails, the request fails and the next one tries again.
+    public interface Unlocker {
+        /// Returns the cipher of the payload. It may block.
+        SectorCipher unlock() throws BlockException;
+    }
+
+    /// The largest write to the file, in bytes. Each one is a round trip if the file is replicated.
+    private static final int PIECE_BYTES = 2 << 20;
+
     private final Gate file;
     private final long start;
-    private final SectorCipher cipher;
+    private final boolean isThin;
+    private final Unlocker unlocker;
+    private final RangeLock sectorLock;
+
+    /// Null until the volume is unlocked. No request reaches the payload before that.
+    private volatile @Nullable SectorCipher unlocked;
 
     /// Guards: changes of `size`.
     private final ReentrantLock growing = new ReentrantLock();
@@ -36,10 +57,17 @@ public final class LuksDevice implements BlockDevice, Resizable {
     /// failed for lack of space.
     private volatile long size;
 
-    private LuksDevice(Gate file, long start, SectorCipher cipher) {
+    private LuksDevice(Gate file, long start, boolean isThin, SectorCipher cipher) {
+        this(file, start, isThin, () -> cipher, new RangeLock());
+        unlocked = cipher;
+    }
+
+    private LuksDevice(Gate file, long start, boolean isThin, Unlocker unlocker, RangeLock sectorLock) {
         this.file = file;
         this.start = start;
-        this.cipher = cipher;
+        this.isThin = isThin;
+        this.unlocker = unlocker;
+        this.sectorLock = sectorLock;
         size = storedBytes();
     }
 
@@ -48,12 +76,33 @@ public final class LuksDevice implements BlockDevice, Resizable {
     /// @throws BlockException if there is no valid volume, or the password is wrong
     public static LuksDevice open(Gate file, byte[] password) throws BlockException {
         LuksVolume volume = LuksVolume.unlock(file, 0, password);
-        return new LuksDevice(file, volume.header().payloadBytes(), volume.cipher());
+        return new LuksDevice(file, volume.header().payloadBytes(), ThinMark.isOn(file), volume.cipher());
     }
 
     /// Returns a view of a whole file, encrypted by sector number. Requests must be sector-aligned.
     public static LuksDevice whole(Gate file, SectorCipher cipher) {
-        return new LuksDevice(file, 0, cipher);
+        return new LuksDevice(file, 0, /* isThin= */ false, cipher);
+    }
+
+    /// Returns the payload of a volume with a [ThinMark], without I/O.
+    ///
+    /// @param sectorLock is shared by all devices of this process for the volume
+    public static LuksDevice thin(Gate file, long start, Unlocker unlocker, RangeLock sectorLock) {
+        return new LuksDevice(file, start, /* isThin= */ true, unlocker, sectorLock);
+    }
+
+    private SectorCipher unlock() throws BlockException {
+        SectorCipher cipher = unlocked;
+        if (cipher == null) {
+            cipher = unlocker.unlock();
+            unlocked = cipher;
+        }
+        return cipher;
+    }
+
+    @Override
+    public RangeLock blockLock() {
+        return sectorLock;
     }
 
     @Override
@@ -72,7 +121,7 @@ public final class LuksDevice implements BlockDevice, Resizable {
     }
 
     private long storedBytes() {
-        return (file.size() - start) & -SECTOR_BYTES;
+        return Math.max(file.size() - start, 0) & -SECTOR_BYTES;
     }
 
     @Override
@@ -82,7 +131,7 @@ public final class LuksDevice implements BlockDevice, Resizable {
                 below.readOnly(),
                 below.fua(),
                 Support.NATIVE,
-                Support.NONE,
+                isThin ? below.discard() : Support.NONE,
                 SECTOR_BYTES,
                 false,
                 below.preferredBlockSize(),
@@ -91,31 +140,42 @@ public final class LuksDevice implements BlockDevice, Resizable {
 
     @Override
     public void read(long offset, ByteBuffer target) throws BlockException {
-        ByteBuffer read = target.duplicate();
+        SectorCipher cipher = unlock();
+        ByteBuffer read = target.slice();
         file.read(start + offset, target);
-        decrypt(offset, read);
+        decrypt(cipher, offset, read);
     }
 
     @Override
     public boolean readNow(long offset, ByteBuffer target) throws BlockException {
-        ByteBuffer read = target.duplicate();
-        boolean done = file.readNow(start + offset, target);
-        if (done) {
-            decrypt(offset, read);
+        SectorCipher cipher = unlocked;
+        ByteBuffer read = target.slice();
+        if (cipher == null || !file.readNow(start + offset, target)) {
+            return false;
         }
-        return done;
+        decrypt(cipher, offset, read);
+        return true;
     }
 
-    /// A partial sector at the end of the file cannot be decrypted.
-    private void decrypt(long offset, ByteBuffer read) {
-        read.limit(read.limit() - read.remaining() % SECTOR_BYTES);
-        cipher.decrypt(offset, read);
+    /// Decrypts each run of sectors that are not holes. A partial sector at the end of the file cannot be decrypted.
+    private void decrypt(SectorCipher cipher, long offset, ByteBuffer read) {
+        int end = read.limit() & -SECTOR_BYTES;
+        int run = 0;
+        for (int at = 0; at <= end; at += SECTOR_BYTES) {
+            if (at == end || (isThin && Zeroes.fill(read, at, SECTOR_BYTES))) {
+                if (at > run) {
+                    cipher.decrypt(offset + run, read.slice(run, at - run));
+                }
+                run = at + SECTOR_BYTES;
+            }
+        }
     }
 
     @Override
     public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
+        SectorCipher cipher = unlock();
         int end = source.limit();
-        ByteBuffer piece = CopyBuffers.take();
+        ByteBuffer piece = BufferPool.SHARED.take(Math.min(source.remaining(), PIECE_BYTES));
         try {
             for (long at = offset; source.position() < end; at += piece.limit()) {
                 source.limit(Math.min(end, source.position() + piece.capacity()));
@@ -123,32 +183,61 @@ public final class LuksDevice implements BlockDevice, Resizable {
                 file.write(start + at, piece.flip(), flags);
             }
         } finally {
-            CopyBuffers.giveBack(piece);
+            BufferPool.SHARED.release(piece);
             source.limit(end);
         }
     }
 
     @Override
     public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
-        if (source.remaining() > CopyBuffers.BYTES) {
+        ByteBuffer piece = encryptNow(offset, source);
+        if (piece == null) {
             return false;
         }
-        ByteBuffer piece = CopyBuffers.take();
         try {
-            cipher.encrypt(offset, source.duplicate(), piece);
-            boolean done = file.writeNow(start + offset, piece.flip());
+            boolean done = file.writeNow(start + offset, piece);
             if (done) {
                 source.position(source.limit());
             }
             return done;
         } finally {
-            CopyBuffers.giveBack(piece);
+            BufferPool.SHARED.release(piece);
         }
     }
 
-    /// Writes encrypted zeroes.
+    @Override
+    public @Nullable Pending startWriteNow(WriteRecord record, long offset, ByteBuffer source) {
+        ByteBuffer piece = encryptNow(offset, source);
+        if (piece == null) {
+            return null;
+        }
+        Pending started = file.startWriteNow(record, start + offset, piece);
+        if (started == null) {
+            BufferPool.SHARED.release(piece);
+            return null;
+        }
+        return started.andFinally(() -> BufferPool.SHARED.release(piece));
+    }
+
+    /// Returns the cipher text in a buffer of the shared pool, or null if an event loop should not compute it.
+    private @Nullable ByteBuffer encryptNow(long offset, ByteBuffer source) {
+        SectorCipher cipher = unlocked;
+        if (cipher == null || source.remaining() > CopyBuffers.BYTES) {
+            return null;
+        }
+        ByteBuffer piece = BufferPool.SHARED.take(source.remaining());
+        cipher.encrypt(offset, source.duplicate(), piece);
+        return piece.flip();
+    }
+
+    /// Writes encrypted zeroes, unless the volume is thin and the caller does not ask for allocation.
     @Override
     public void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
+        if (isThin && (flags.contains(WriteFlag.MAY_UNMAP) || flags.contains(WriteFlag.KEEP_ALLOCATION))) {
+            SectorCipher _ = unlock();
+            file.zero(start + offset, length, flags);
+            return;
+        }
         if (flags.contains(WriteFlag.FAST)) {
             throw BlockException.at(Kind.UNSUPPORTED, this, "zero", offset, length, "zeroes are encrypted");
         }
@@ -156,9 +245,14 @@ public final class LuksDevice implements BlockDevice, Resizable {
         Zeroes.write(offset, length, (at, zeroes) -> write(at, zeroes, kept));
     }
 
-    /// Does nothing, because a discarded range would decrypt to garbage.
+    /// Does nothing unless the volume is thin, because a discarded range would decrypt to garbage.
     @Override
-    public void discard(long offset, long length) {}
+    public void discard(long offset, long length) throws BlockException {
+        if (isThin) {
+            SectorCipher _ = unlock();
+            file.discard(start + offset, length);
+        }
+    }
 
     @Override
     public void flush() throws BlockException {
@@ -166,8 +260,19 @@ public final class LuksDevice implements BlockDevice, Resizable {
     }
 
     @Override
-    public List<Extent> extents(long offset, long length) {
-        return List.of(Extent.of(offset, length, Extent.Kind.DATA));
+    public boolean flushNow() {
+        return file.flushNow();
+    }
+
+    @Override
+    public List<Extent> extents(long offset, long length) throws BlockException {
+        if (!isThin) {
+            return List.of(Extent.of(offset, length, Extent.Kind.DATA));
+        }
+        SectorCipher _ = unlock();
+        return file.extents(start + offset, length).stream()
+                .map(it -> Extent.of(it.offset() - start, it.length(), it.kind()))
+                .toList();
     }
 
     /// Returns the old size while a resize is in progress.
@@ -176,7 +281,7 @@ public final class LuksDevice implements BlockDevice, Resizable {
         if (growing.tryLock()) {
             try {
                 long before = file.size();
-                size = file.remeasure() > before ? storedBytes() : size;
+                size = file.remeasure() > before || isThin ? storedBytes() : size;
             } finally {
                 growing.unlock();
             }
@@ -220,10 +325,10 @@ public final class LuksDevice implements BlockDevice, Resizable {
         }
     }
 
-    /// Fills new space with encrypted zeroes.
+    /// Makes new space read as zeroes.
     private void zeroUpTo(long end) throws BlockException {
         if (end > size) {
-            zero(size, end - size, WriteFlag.NONE);
+            zero(size, end - size, WriteFlag.UNMAP);
         }
         size = end;
     }

@@ -31,6 +31,9 @@ public record LuksVolume(Gate file, long offset, LuksHeader header, ByteBuffer k
     /// The space that a new volume needs before its payload, in bytes.
     public static final long OVERHEAD_BYTES = ALIGNMENT + LuksHeader.SLOTS * SLOT_BYTES;
 
+    /// The offset up to which a new volume's header and first key slot extend.
+    public static final long FIRST_SLOT_END = ALIGNMENT + SLOT_BYTES;
+
     /// Reads a volume's header.
     ///
     /// @throws BlockException if it is invalid or not supported
@@ -60,6 +63,11 @@ public record LuksVolume(Gate file, long offset, LuksHeader header, ByteBuffer k
     /// Writes the header of a new volume with one password. The file must extend at least
     /// [#OVERHEAD_BYTES] past `offset`.
     public static LuksVolume create(Gate file, long offset, LuksLock lock) throws BlockException {
+        return create(file, offset, lock, OVERHEAD_BYTES);
+    }
+
+    /// Writes the header of a new volume whose payload begins `payloadBytes` after it, at least [#OVERHEAD_BYTES].
+    public static LuksVolume create(Gate file, long offset, LuksLock lock, long payloadBytes) throws BlockException {
         LuksKind kind = lock.kind();
         byte[] key = new byte[kind.keyBytes()];
         new SecureRandom().nextBytes(key);
@@ -69,7 +77,7 @@ public record LuksVolume(Gate file, long offset, LuksHeader header, ByteBuffer k
         LuksHeader header = new LuksHeader(
                 kind.cipher(),
                 kind.hash(),
-                OVERHEAD_BYTES,
+                payloadBytes,
                 kind.keyBytes(),
                 digest(kind.hash(), key, salt, rounds),
                 salt,

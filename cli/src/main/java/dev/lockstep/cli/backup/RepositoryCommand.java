@@ -1,10 +1,10 @@
 package dev.lockstep.cli.backup;
 
-import dev.lockstep.backup.EncryptionKey;
 import dev.lockstep.backup.Interruption;
 import dev.lockstep.backup.Location;
 import dev.lockstep.backup.Manifest;
 import dev.lockstep.backup.Repository;
+import dev.lockstep.block.encryption.EncryptionKey;
 import dev.lockstep.cli.common.Failure;
 import java.io.IOException;
 import java.nio.file.Path;

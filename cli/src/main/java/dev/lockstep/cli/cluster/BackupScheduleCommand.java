@@ -1,8 +1,8 @@
 package dev.lockstep.cli.cluster;
 
-import dev.lockstep.backup.EncryptionKey;
 import dev.lockstep.backup.Location;
 import dev.lockstep.backup.s3.S3Settings;
+import dev.lockstep.block.encryption.EncryptionKey;
 import dev.lockstep.block.text.TextFile;
 import dev.lockstep.cli.common.CommandGroup;
 import dev.lockstep.cli.common.Converters;

@@ -41,6 +41,7 @@ public final class ServerConfig {
             "--tls-username",
             "--tls-hostname",
             "--insecure",
+            KeyFileOption.NAME,
             "--control",
             "--export",
             "--pool",

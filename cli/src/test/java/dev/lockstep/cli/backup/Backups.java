@@ -4,7 +4,6 @@ import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import dev.lockstep.backup.EncryptionKey;
 import dev.lockstep.backup.Location;
 import dev.lockstep.backup.Manifest;
 import dev.lockstep.backup.Pruner;
@@ -14,6 +13,7 @@ import dev.lockstep.backup.Restorer;
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.encryption.EncryptionKey;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.cli.common.Converters;
 import dev.lockstep.nbd.Address;

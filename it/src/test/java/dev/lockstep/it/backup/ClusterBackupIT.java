@@ -10,12 +10,12 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import dev.lockstep.backup.EncryptionKey;
 import dev.lockstep.backup.Location;
 import dev.lockstep.backup.Manifest;
 import dev.lockstep.backup.Repository;
 import dev.lockstep.backup.s3.S3Settings;
 import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.encryption.EncryptionKey;
 import dev.lockstep.cluster.backup.ClusterRestore;
 import dev.lockstep.cluster.call.Network;
 import dev.lockstep.cluster.guest.GuestCalls;

@@ -9,6 +9,7 @@ import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.crypto.SectorCipher;
+import dev.lockstep.block.encryption.EncryptionKey;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.luks.LuksVolume;

@@ -3,6 +3,7 @@ package dev.lockstep.backup;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.Budgets;
 import dev.lockstep.block.Closer;
+import dev.lockstep.block.encryption.EncryptionKey;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.PageCache;
 import dev.lockstep.block.graph.Gate;

@@ -10,6 +10,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.Digests;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.encryption.EncryptionKey;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.charset.Charset;

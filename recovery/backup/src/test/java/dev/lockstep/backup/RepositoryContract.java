@@ -8,6 +8,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Host;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.encryption.EncryptionKey;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.memory.MemoryDevice;
 import java.io.IOException;

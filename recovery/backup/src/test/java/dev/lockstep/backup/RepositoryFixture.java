@@ -9,6 +9,7 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.encryption.EncryptionKey;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.MemoryDevice;
 import java.io.IOException;

@@ -16,6 +16,7 @@ import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.SoakOnly;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.encryption.EncryptionKey;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.filter.ResizableFilter;
 import dev.lockstep.block.luks.LuksVolume;

@@ -4,6 +4,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.SoakSource;
+import dev.lockstep.block.encryption.EncryptionKey;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.util.List;

@@ -2,10 +2,10 @@ package dev.lockstep.cluster.backup;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 
-import dev.lockstep.backup.EncryptionKey;
 import dev.lockstep.backup.Location;
 import dev.lockstep.backup.Repository;
 import dev.lockstep.backup.s3.S3Settings;
+import dev.lockstep.block.encryption.EncryptionKey;
 import dev.lockstep.cluster.schedule.Target;
 import java.io.IOException;
 import java.net.URLEncoder;

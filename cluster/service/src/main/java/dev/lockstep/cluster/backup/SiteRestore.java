@@ -1,10 +1,10 @@
 package dev.lockstep.cluster.backup;
 
-import dev.lockstep.backup.EncryptionKey;
 import dev.lockstep.backup.Interruption;
 import dev.lockstep.backup.Location;
 import dev.lockstep.backup.Manifest;
 import dev.lockstep.backup.Repository;
+import dev.lockstep.block.encryption.EncryptionKey;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.text.Sizes;
 import dev.lockstep.cluster.ClusterClient;

@@ -1,6 +1,7 @@
-package dev.lockstep.backup;
+package dev.lockstep.block.encryption;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.crypto.SectorCipher;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.luks.LuksLock;
 import dev.lockstep.block.luks.LuksVolume;
@@ -17,7 +18,7 @@ import java.util.Arrays;
 import java.util.Base64;
 import java.util.stream.Stream;
 
-/// The LUKS passphrase of a repository's images, from a key file.
+/// The LUKS passphrase of a disk or of a repository's images, from a key file.
 public final class EncryptionKey {
     /// The time to derive a random key's slot key. Opening a chain takes this for each image.
     private static final Duration RANDOM_KEY_EFFORT = Duration.ofMillis(10);
@@ -49,7 +50,7 @@ public final class EncryptionKey {
 
     /// Returns whether a key looks like a generator's output of at least 128 bits in hexadecimal, or of 256 bits in
     /// Base64 or binary. Stretching such a key adds nothing. Any other may have been typed.
-    static boolean looksRandom(byte[] bytes) {
+    public static boolean looksRandom(byte[] bytes) {
         String key = new String(bytes, StandardCharsets.ISO_8859_1).replaceAll("[\r\n]", "");
         long distinct = key.chars().distinct().count();
         if (key.matches("\\p{XDigit}*")) {
@@ -70,7 +71,7 @@ public final class EncryptionKey {
     }
 
     /// The key is wrong, or the image's key slot is damaged.
-    static final class RejectedException extends IOException {
+    public static final class RejectedException extends IOException {
         private static final long serialVersionUID = 1;
 
         RejectedException(String message, Throwable cause) {
@@ -79,8 +80,29 @@ public final class EncryptionKey {
     }
 
     /// Returns the key slot for a new image.
-    LuksLock slot() {
+    public LuksLock slot() {
         return new LuksLock(ByteBuffer.wrap(passphrase), random ? RANDOM_KEY_EFFORT : LuksLock.EFFORT_DEFAULT);
+    }
+
+    /// Returns the contents of a key file that holds this key.
+    public String text() {
+        return new String(passphrase, StandardCharsets.UTF_8);
+    }
+
+    /// Returns the cipher of the LUKS volume on a disk.
+    SectorCipher unlockDisk(Gate stored, String name) throws BlockException {
+        try {
+            return LuksVolume.unlock(stored, 0, passphrase).cipher();
+        } catch (BlockException e) {
+            if (e.kind() != BlockException.Kind.DENIED) {
+                throw e;
+            }
+            throw new BlockException(
+                    e.kind(),
+                    "cannot unlock %s: the key in %s is wrong. Use the disk's key file; every byte counts, including line ends"
+                            .formatted(name, origin),
+                    e);
+        }
     }
 
     /// Returns the options that open the encrypted qcow2 image in a file.
