@@ -3,6 +3,7 @@ package dev.lockstep.hook;
 import dev.lockstep.unix.ChildEnvironment;
 import java.io.File;
 import java.io.IOException;
+import java.io.Writer;
 import java.lang.ProcessBuilder.Redirect;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
@@ -19,8 +20,9 @@ import java.util.concurrent.locks.LockSupport;
 
 /// Runs an operator's command with a time-out.
 ///
-/// The command runs in its own session (`setsid`), with standard input from `/dev/null`, standard
-/// output discarded and standard error inherited. At the time-out, or if the calling thread is
+/// The command runs in its own session (`setsid`), with standard output discarded and standard
+/// error inherited. Its standard input is a given text, or else `/dev/null`.
+/// At the time-out, or if the calling thread is
 /// interrupted, all processes of that session and their descendants receive SIGTERM and then
 /// SIGKILL, and [#run] returns only after that. Background processes of a command that exits in time
 /// keep running.
@@ -37,9 +39,15 @@ public final class HookRunner {
     /// other users cannot read. The caller should not log it.
     public static void runShell(String command, Map<String, String> environment, Duration timeout)
             throws IOException, InterruptedException {
+        runShell(command, environment, "", timeout);
+    }
+
+    /// Runs a shell command with a text on its standard input.
+    public static void runShell(String command, Map<String, String> environment, String input, Duration timeout)
+            throws IOException, InterruptedException {
         Map<String, String> variables = new HashMap<>(environment);
         variables.put("LOCKSTEP_HOOK", command);
-        run(List.of("sh", "-c", "eval \"$LOCKSTEP_HOOK\""), variables, timeout);
+        run(List.of("sh", "-c", "eval \"$LOCKSTEP_HOOK\""), variables, input, timeout);
     }
 
     /// Runs a program and waits for it.
@@ -50,18 +58,27 @@ public final class HookRunner {
     ///     as `exit status 3`; the caller names the hook
     public static void run(List<String> command, Map<String, String> environment, Duration timeout)
             throws IOException, InterruptedException {
+        run(command, environment, "", timeout);
+    }
+
+    /// Runs a program with a text on its standard input, which it need not read.
+    public static void run(List<String> command, Map<String, String> environment, String input, Duration timeout)
+            throws IOException, InterruptedException {
         // A child of the JVM is never a process group leader, so setsid does not fork: the session
         // ID is the child's PID.
         List<String> line = new ArrayList<>(List.of("setsid", "--"));
         line.addAll(command);
         ProcessBuilder builder = ChildEnvironment.withoutTuning(new ProcessBuilder(line))
-                .redirectInput(Redirect.from(new File("/dev/null")))
+                .redirectInput(input.isEmpty() ? Redirect.from(new File("/dev/null")) : Redirect.PIPE)
                 .redirectOutput(Redirect.DISCARD)
                 .redirectError(Redirect.INHERIT);
         // systemd accepts notifications only from the server itself, and logs each one from a child.
         builder.environment().keySet().removeAll(Set.of("NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID"));
         builder.environment().putAll(environment);
         Process process = builder.start();
+        if (!input.isEmpty()) {
+            Thread _ = Thread.ofPlatform().daemon().name("hook input").start(() -> write(process, input));
+        }
         try {
             if (!process.waitFor(timeout)) {
                 Set<ProcessHandle> left = killSession(process.toHandle());
@@ -76,6 +93,14 @@ public final class HookRunner {
         }
         if (process.exitValue() != 0) {
             throw new IOException("exit status " + process.exitValue());
+        }
+    }
+
+    private static void write(Process process, String input) {
+        try (Writer writer = process.outputWriter(StandardCharsets.UTF_8)) {
+            writer.write(input);
+        } catch (IOException _) {
+            // The program has closed its input, and its exit status decides.
         }
     }
 

@@ -14,12 +14,17 @@ import tools.jackson.databind.JsonNode;
 import tools.jackson.databind.node.ObjectNode;
 
 /// Reads the state of any kind of server through its monitor. Thread-safe.
-record ServerState(Queries monitor) {
+public record ServerState(Queries monitor) {
     /// States of a hub's machine in which the hub cannot store its writes.
     private static final Set<String> HUB_STORAGE_FAILURES = Set.of("failed", "paused");
 
+    /// A failure of the health check.
+    ///
+    /// @param subject what has failed, such as an export or a child of a quorum
+    public record Fault(String subject, String message) {}
+
     /// Returns the elements of a query's result, or nothing if the server lacks the command.
-    List<JsonNode> list(String query) throws IOException, InterruptedException {
+    public List<JsonNode> list(String query) throws IOException, InterruptedException {
         return list(query, Json.object());
     }
 
@@ -60,38 +65,45 @@ record ServerState(Queries monitor) {
     /// @param clusters empty unless the server is a host of a cluster
     List<String> failures(List<JsonNode> clusters) throws IOException, InterruptedException {
         List<String> failures = new ArrayList<>();
+        faults().forEach(fault -> failures.add(fault.message()));
+        clusters.forEach(cluster -> failures.addAll(ClusterMetrics.failures(cluster)));
+        return failures;
+    }
+
+    /// Returns what fails the health check, apart from a cluster's replicas.
+    public List<Fault> faults() throws IOException, InterruptedException {
+        List<Fault> failures = new ArrayList<>();
         List<JsonNode> pairs = list("colo-status");
         for (JsonNode status : list("query-status")) {
             if (!status.path("running").asBoolean(true)) {
-                failures.add("the disk has failed");
+                failures.add(new Fault("disk", "the disk has failed"));
                 pairs.stream()
                         .filter(pair -> pair.path("error").isString())
-                        .forEach(pair -> failures.add(message(pair, "name")));
+                        .forEach(pair -> failures.add(fault(pair, "name")));
             }
         }
         for (JsonNode pair : pairs) {
             String name = pair.path("name").asString();
             if (failures.isEmpty() && pair.path("disk").asString().equals("failed")) {
-                failures.add(name + ": the disk has failed");
+                failures.add(new Fault("disk", name + ": the disk has failed"));
             }
             if (!pair.path("canServe").asBoolean(true)) {
                 JsonNode cause = pair.path("clients").path("waitingFor");
-                failures.add(name + ": cannot serve clients"
-                        + (cause.isString() ? " (%s)".formatted(cause.asString()) : ""));
+                failures.add(new Fault("clients", name + ": cannot serve clients"
+                        + (cause.isString() ? " (%s)".formatted(cause.asString()) : "")));
             }
         }
         // A node of a pair reports its own disk state. Its export may reject or hold requests by design.
         if (pairs.isEmpty()) {
             for (JsonNode disk : list(DiskHealth.COMMAND)) {
                 if (!disk.path("healthy").asBoolean()) {
-                    failures.add(message(disk, "device"));
+                    failures.add(fault(disk, "device"));
                 }
             }
         }
-        clusters.forEach(cluster -> failures.addAll(ClusterMetrics.failures(cluster)));
         for (JsonNode machine : list("hub-status")) {
             if (HUB_STORAGE_FAILURES.contains(machine.path("state").asString())) {
-                failures.add(message(machine, "name"));
+                failures.add(fault(machine, "name"));
             }
         }
         return failures;
@@ -112,7 +124,8 @@ record ServerState(Queries monitor) {
         return reasons;
     }
 
-    private static String message(JsonNode object, String nameKey) {
-        return object.path(nameKey).asString() + ": " + object.path("error").asString("failed");
+    private static Fault fault(JsonNode object, String nameKey) {
+        String name = object.path(nameKey).asString();
+        return new Fault(name, name + ": " + object.path("error").asString("failed"));
     }
 }

@@ -8,6 +8,8 @@ import dev.lockstep.nbd.Address;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.util.ArrayList;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
@@ -62,6 +64,30 @@ public final class ServerConfig {
         return new ServerConfig(file, OptionFile.select(file, KEYS));
     }
 
+    /// Returns the settings of a server's command line, followed by those of the file that its `--config` names.
+    ///
+    /// @param source where the command line is stored
+    /// @param workingDirectory the server's, against which the files of its options are resolved
+    public static ServerConfig ofCommand(Path source, List<String> arguments, Path workingDirectory)
+            throws IOException {
+        Map<String, List<String>> values = new HashMap<>();
+        for (int at = 0; at < arguments.size(); at++) {
+            String[] parts = arguments.get(at).split("=", 2);
+            String next = at + 1 < arguments.size() && !parts[0].equals("--insecure") ? arguments.get(at + 1) : "";
+            if (KEYS.contains(parts[0]) || parts[0].equals(OptionFile.OPTION)) {
+                values.computeIfAbsent(parts[0], _ -> new ArrayList<>()).add(parts.length > 1 ? parts[1] : next);
+            }
+        }
+        for (String file : values.getOrDefault(OptionFile.OPTION, List.of())) {
+            OptionFile.select(workingDirectory.resolve(file), KEYS)
+                    .forEach((key, all) -> values.computeIfAbsent(key, _ -> new ArrayList<>()).addAll(all));
+        }
+        for (String key : List.of(OptionFile.OPTION, "--tls-psk", "--tls-certificates")) {
+            values.getOrDefault(key, new ArrayList<>()).replaceAll(path -> workingDirectory.resolve(path).toString());
+        }
+        return new ServerConfig(source, values);
+    }
+
     /// Returns the directory that holds the configuration of this host's pairs.
     public static Path directory() {
         String variable = System.getenv(DIRECTORY_VARIABLE);
@@ -110,8 +136,7 @@ public final class ServerConfig {
     }
 
     /// Returns the address at which this host reaches the monitor, or null if the file has none.
-    @Nullable
-    Address monitor() throws IOException {
+    public @Nullable Address monitor() throws IOException {
         String monitor = values.containsKey("--monitor") ? get("--monitor") : memberMonitor();
         if (monitor == null) {
             return null;
