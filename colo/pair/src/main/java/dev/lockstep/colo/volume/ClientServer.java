@@ -1,9 +1,12 @@
 package dev.lockstep.colo.volume;
 
+import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.graph.Gate;
 import dev.lockstep.export.vhost.VhostUserServer;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.Exports;
+import dev.lockstep.nbd.MetaContext;
 import dev.lockstep.nbd.NbdUri;
 import java.io.IOException;
 import java.nio.file.Path;
@@ -19,6 +22,15 @@ import org.jspecify.annotations.Nullable;
 public final class ClientServer implements Exports {
     /// Follows the name of a [reserved][SharedServer#setReservations] volume, for the client that may use it.
     public static final String RESERVED = "/reserved";
+
+    /// Follows the name of a volume with a [ClientLayer], for the unlisted export of its stored bytes. A reservation
+    /// does not apply to that export.
+    public static final String ENCRYPTED = "/encrypted";
+
+    /// An attached connection.
+    ///
+    /// @param client its device below any layer; null if all connections use the export's root
+    record Connection(Attachment attachment, @Nullable VolumeClient client) {}
 
     /// Gives each connection a device of its own.
     @FunctionalInterface
@@ -38,7 +50,11 @@ public final class ClientServer implements Exports {
 
     private final List<VhostUserServer> devices = new CopyOnWriteArrayList<>();
 
+    /// The exports below the layer, which have the same names as those that are offered.
+    private volatile Exports stored = Exports.of();
+
     private volatile Exports offered = Exports.of();
+    private volatile @Nullable ClientLayer layer;
     private volatile @Nullable Sessions sessions;
     private volatile boolean hasHungUp;
 
@@ -66,8 +82,32 @@ public final class ClientServer implements Exports {
     /// Sets the exports that new clients get, and the source of each connection's device.
     void offer(List<Export> exports, @Nullable Sessions perConnection) {
         sessions = perConnection;
-        offered = Exports.of(exports.toArray(Export[]::new));
+        stored = Exports.of(exports.toArray(Export[]::new));
+        offered = Exports.of(exports.stream().map(this::aboveLayer).toArray(Export[]::new));
         devices.forEach(VhostUserServer::announceSize);
+    }
+
+    /// Puts a layer above all exports. It must be set before the first [#offer].
+    void setLayer(ClientLayer next) {
+        if (!list().isEmpty()) {
+            throw new IllegalStateException("the volume '%s' is served already".formatted(volume));
+        }
+        layer = next;
+    }
+
+    private Export aboveLayer(Export export) {
+        ClientLayer current = layer;
+        if (current == null) {
+            return export;
+        }
+        Gate root = new Gate(current.over(export.name(), export.root()));
+        return new Export(
+                export.name(), "", root, false, 1, false, List.of(MetaContext.allocation(root)), export.statistics());
+    }
+
+    /// Returns the exports below any layer.
+    List<Export> listStored() {
+        return stored.list();
     }
 
     /// Adds a vhost-user-blk export of one of the disks, which is closed with this server.
@@ -121,14 +161,27 @@ public final class ClientServer implements Exports {
     /// Refuses a client instead of failing its requests, because a refused client tries again.
     @Override
     public Answer resolve(String name) {
+        ClientLayer current = layer;
+        if (current != null && name.equals(volume + ENCRYPTED)) {
+            return refusal.get().<Answer>map(Refused::new).orElseGet(this::resolveEncrypted);
+        }
         Optional<String> reservation = server.reservation(volume);
         boolean isAdmitted = reservation.isPresent() && name.equals(volume + RESERVED);
         return refusal.get()
+                .or(() -> current == null ? Optional.empty() : current.refusal())
                 .or(() -> reservation.filter(_ -> !isAdmitted))
                 .<Answer>map(Refused::new)
                 .orElseGet(() -> readOnly && !isAdmitted
                         ? readOnlyExports.resolve(offered, name)
                         : offered.resolve(isAdmitted ? volume : name));
+    }
+
+    private Answer resolveEncrypted() {
+        Answer answer = stored.resolve(volume);
+        return answer instanceof Found(Export it)
+                ? new Found(
+                        new Export(volume + ENCRYPTED, "", it.root(), false, 1, false, it.contexts(), it.statistics()))
+                : answer;
     }
 
     @Override
@@ -138,15 +191,16 @@ public final class ClientServer implements Exports {
 
     @Override
     public Attachment attach(Export export, Runnable disconnect) {
-        return attach(export, disconnect, WriterProcesses.Origin.UNKNOWN);
+        return connect(export, disconnect, WriterProcesses.Origin.UNKNOWN).attachment();
     }
 
     @Override
     public Attachment attach(Export export, Runnable disconnect, Peer peer) {
-        return attach(export, disconnect, new WriterProcesses.Origin(peer::process, peer::hasDisconnectedCleanly));
+        return connect(export, disconnect, new WriterProcesses.Origin(peer::process, peer::hasDisconnectedCleanly))
+                .attachment();
     }
 
-    Attachment attach(Export export, Runnable disconnect, WriterProcesses.Origin origin) {
+    Connection connect(Export export, Runnable disconnect, WriterProcesses.Origin origin) {
         connections.put(disconnect, export);
         // The refusal may have begun, and the connections may have been closed, since the name was resolved.
         if (refusal.get().isPresent()) {
@@ -154,13 +208,17 @@ public final class ClientServer implements Exports {
         }
         Sessions current = sessions;
         if (current == null) {
-            return new Attachment(export.root(), () -> connections.remove(disconnect));
+            return new Connection(new Attachment(export.root(), () -> connections.remove(disconnect)), null);
         }
-        VolumeClient client = current.open(export, origin);
-        return new Attachment(ReadOnlyExports.gate(export, client), () -> {
+        ClientLayer above = export.name().equals(volume + ENCRYPTED) ? null : layer;
+        VolumeClient client =
+                current.open(above == null ? export : ((Found) stored.resolve(export.name())).export(), origin);
+        BlockDevice device = above == null ? client : above.over(export.name(), new Gate(client));
+        Runnable detach = () -> {
             connections.remove(disconnect);
             client.close();
-        });
+        };
+        return new Connection(new Attachment(ReadOnlyExports.gate(export, device), detach), client);
     }
 
     /// Refuses new clients, and disconnects the present ones. Their requests go unanswered.

@@ -150,6 +150,11 @@ public final class HostVolume implements ServedVolume {
     }
 
     @Override
+    public void setLayer(ClientLayer layer) {
+        clients.setLayer(layer);
+    }
+
+    @Override
     public void setSupervised(boolean supervised) {
         volume.setSupervised(supervised);
     }
@@ -313,7 +318,7 @@ public final class HostVolume implements ServedVolume {
     }
 
     private List<VolumeClient> connectToDisks() {
-        return clients.list().stream()
+        return clients.listStored().stream()
                 .map(export -> ((VolumeClient) export.root().device()).forConnection(WriterProcesses.Origin.UNKNOWN))
                 .toList();
     }

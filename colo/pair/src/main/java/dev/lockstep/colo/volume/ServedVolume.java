@@ -15,6 +15,9 @@ public interface ServedVolume {
     /// Returns the volume's exports, which count the clients' requests; none before the first route.
     List<Export> exports();
 
+    /// Puts a layer between the volume and all its clients on this host. It must be set before the first route.
+    void setLayer(ClientLayer layer);
+
     /// Sets whether a guest on this host uses the volume; see [Volume#setSupervised].
     void setSupervised(boolean supervised);
 

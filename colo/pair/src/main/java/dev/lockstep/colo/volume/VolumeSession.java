@@ -53,16 +53,15 @@ final class VolumeSession implements DiskSession {
         final Nonce id = Actor.nonce();
         final Export export;
         final Exports.Attachment attachment;
+        final VolumeClient client;
         final AtomicReference<@Nullable Period> period = new AtomicReference<>();
         volatile boolean ended;
 
         Connection(Export export) {
             this.export = export;
-            attachment = server.attach(export, () -> ended = true, origin);
-        }
-
-        VolumeClient client() {
-            return (VolumeClient) attachment.root().device();
+            ClientServer.Connection opened = server.connect(export, () -> ended = true, origin);
+            attachment = opened.attachment();
+            client = Objects.requireNonNull(opened.client());
         }
 
         /// A resize replaces the export.
@@ -199,7 +198,7 @@ final class VolumeSession implements DiskSession {
             current.attachment.root().flush();
         } else {
             // Any request makes the volume read back the writes that a new primary may lack.
-            volume.execute(current.client(), false, (_, _) -> true);
+            volume.execute(current.client, false, (_, _) -> true);
         }
         if (history != null && route == volume.routeNumber()) {
             boolean local = volume.localBinding() != null;
@@ -211,7 +210,7 @@ final class VolumeSession implements DiskSession {
 
     private static boolean hasLostWrites(Connection current) {
         try {
-            current.client().requireNoLoss();
+            current.client.requireNoLoss();
             return false;
         } catch (BlockException _) {
             return true;

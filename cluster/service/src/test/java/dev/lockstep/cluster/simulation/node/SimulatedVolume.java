@@ -12,6 +12,7 @@ import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.machine.WriteLoss;
 import dev.lockstep.colo.node.NodeHost;
 import dev.lockstep.colo.node.Nodes;
+import dev.lockstep.colo.volume.ClientLayer;
 import dev.lockstep.colo.volume.ClientServer;
 import dev.lockstep.colo.volume.FailureHold;
 import dev.lockstep.colo.volume.ReadOnlyExports;
@@ -349,6 +350,11 @@ final class SimulatedVolume implements ServedVolume, Exports {
     @Override
     public List<Export> exports() {
         return list();
+    }
+
+    @Override
+    public void setLayer(ClientLayer layer) {
+        throw new UnsupportedOperationException("the simulation does not model encryption");
     }
 
     @Override
