@@ -14,7 +14,7 @@ import dev.lockstep.cluster.ClusterStatus;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.RebalanceSettings;
 import dev.lockstep.cluster.catalog.RecordJson;
-import dev.lockstep.cluster.catalog.ScrubSettings;
+import dev.lockstep.scrub.ScrubSettings;
 import dev.lockstep.cluster.procedure.DrainProcedure;
 import dev.lockstep.cluster.procedure.Waiting;
 import dev.lockstep.cluster.setup.SystemServices;

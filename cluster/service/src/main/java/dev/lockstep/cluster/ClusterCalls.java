@@ -7,7 +7,7 @@ import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.ClusterSettings;
 import dev.lockstep.cluster.catalog.RebalanceSettings;
 import dev.lockstep.cluster.catalog.RebuildSettings;
-import dev.lockstep.cluster.catalog.ScrubSettings;
+import dev.lockstep.scrub.ScrubSettings;
 import dev.lockstep.cluster.etcd.EtcdMember;
 import dev.lockstep.cluster.event.EventList;
 import dev.lockstep.control.command.Argument;
@@ -70,7 +70,7 @@ public final class ClusterCalls {
                             : catalog.settings().replaceAfterSeconds(),
                     RebuildSettings.of(catalog).bytesPerSecond(),
                     RebalanceSettings.of(catalog),
-                    ScrubSettings.of(catalog));
+                    catalog.scrubSettings());
         }
 
         /// Returns the arguments of `cluster-set` that lead to these settings.

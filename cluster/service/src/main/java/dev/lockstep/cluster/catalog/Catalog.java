@@ -1,5 +1,7 @@
 package dev.lockstep.cluster.catalog;
 
+import java.time.Duration;
+import dev.lockstep.scrub.ScrubSettings;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.VolumeSelector;
 import java.io.IOException;
@@ -24,6 +26,12 @@ import tools.jackson.databind.JsonNode;
 
 /// An immutable snapshot of the cluster's intent: its settings, hosts and volumes, and the keys of other packages.
 public final class Catalog {
+    /// The key of the [ScrubSettings]. Hosts without scrubbing preserve it.
+    public static final String SCRUB = "scrub";
+
+    private static final ScrubSettings WEEKLY =
+            new ScrubSettings(Duration.ofDays(7).toSeconds(), ScrubSettings.MONTHLY.bytesPerSecond());
+
     /// The catalog of an etcd without a cluster.
     public static final Catalog EMPTY = new Catalog();
 
@@ -46,7 +54,7 @@ public final class Catalog {
     public static final String GUEST_REVERTS = "guest-reverts/";
     /// The types of the keys that have defaults, and whose invalid values count as [#faults].
     private static final Map<String, Class<? extends Record>> CHECKED = Map.of(
-            ScrubSettings.KEY,
+            SCRUB,
             ScrubSettings.class,
             RebuildSettings.KEY,
             RebuildSettings.class,
@@ -79,6 +87,11 @@ public final class Catalog {
         CatalogEdit edit = new CatalogEdit();
         entries.forEach(edit::put);
         return EMPTY.with(edit);
+    }
+
+    /// Returns the settings of the scrubs, or the defaults if the catalog has no valid ones.
+    public ScrubSettings scrubSettings() {
+        return record(SCRUB, ScrubSettings.class).orElse(WEEKLY);
     }
 
     /// Returns the catalog after an edit. It parses only the keys that change.

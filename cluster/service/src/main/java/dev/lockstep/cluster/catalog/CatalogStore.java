@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.catalog;
 
+import dev.lockstep.scrub.ScrubRecord;
 import dev.lockstep.cluster.advice.Action;
 import dev.lockstep.cluster.advice.Advice;
 import dev.lockstep.cluster.advice.Note;
@@ -469,6 +470,23 @@ public final class CatalogStore implements AutoCloseable {
     /// Returns the client, which the store closes.
     public EtcdClient etcd() {
         return etcd;
+    }
+
+    /// Stores a volume's record beside its membership record, unless that has been deleted. It is not a part of the
+    /// catalog, so that a change costs the other hosts no write to their pools.
+    public void storeScrub(String membershipId, ScrubRecord record) throws IOException, InterruptedException {
+        String prefix = ROOT + membershipId;
+        ObjectNode transaction = Json.object();
+        transaction
+                .putArray("compare")
+                .add(key(prefix + "/members")
+                        .put("target", "VERSION")
+                        .put("result", "GREATER")
+                        .put("version", 0));
+        transaction
+                .putArray("success")
+                .add(operation(prefix + "/scrub", Optional.of(RecordJson.text(record))));
+        JsonNode _ = etcd().call("kv/txn", transaction);
     }
 
     @Override

@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.catalog;
 
+import dev.lockstep.scrub.ScrubRecord;
 import dev.lockstep.cluster.advice.Note;
 import dev.lockstep.colo.machine.Membership;
 import java.io.IOException;

@@ -12,7 +12,7 @@ import dev.lockstep.cluster.catalog.ClusterSettings;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.RebalanceSettings;
 import dev.lockstep.cluster.catalog.RebuildSettings;
-import dev.lockstep.cluster.catalog.ScrubSettings;
+import dev.lockstep.scrub.ScrubSettings;
 import dev.lockstep.cluster.host.HostCalls;
 import dev.lockstep.cluster.host.HostCalls.CatalogCopy;
 import dev.lockstep.cluster.host.LocalHost;
@@ -50,10 +50,10 @@ record CatalogCommands(LocalHost host) {
                                 RebalanceSettings.of(view.catalog())
                                         .with(request.rebalance(), request.rebalanceAfter()));
                     }
-                    ScrubSettings scrub = ScrubSettings.of(view.catalog());
+                    ScrubSettings scrub = view.catalog().scrubSettings();
                     if (request.scrubInterval() != null || request.scrubRate() != null) {
                         edit.put(
-                                ScrubSettings.KEY,
+                                Catalog.SCRUB,
                                 new ScrubSettings(
                                         Objects.requireNonNullElse(request.scrubInterval(), scrub.intervalSeconds()),
                                         Objects.requireNonNullElse(request.scrubRate(), scrub.bytesPerSecond())));

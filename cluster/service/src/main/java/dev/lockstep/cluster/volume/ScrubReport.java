@@ -4,10 +4,10 @@ import dev.lockstep.cluster.advice.Action;
 import dev.lockstep.cluster.advice.Advice;
 import dev.lockstep.cluster.advice.Note;
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.catalog.ScrubRecord;
-import dev.lockstep.cluster.catalog.ScrubSettings;
+import dev.lockstep.scrub.ScrubRecord;
+import dev.lockstep.scrub.ScrubSettings;
 import dev.lockstep.cluster.catalog.VolumeRecord;
-import dev.lockstep.cluster.plan.ScrubSchedule;
+import dev.lockstep.scrub.ScrubSchedule;
 import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.runtime.Time;
 import java.time.Duration;
@@ -26,7 +26,7 @@ public final class ScrubReport {
         this.view = view;
         this.volume = volume;
         record = view.scrub(volume);
-        settings = ScrubSettings.of(view.catalog());
+        settings = view.catalog().scrubSettings();
     }
 
     private long differingBytes() {
@@ -86,7 +86,7 @@ public final class ScrubReport {
                             .formatted(differingBytes(), volume.name(), repair.command())));
         }
         Advice raise = Advice.to(Action.RAISE_SCRUB_RATE);
-        return obstacle() == null && ScrubSchedule.isOverdue(settings, record, nowMs)
+        return obstacle() == null && ScrubSchedule.isOverdue(settings, record.completedMs(), nowMs)
                 ? Optional.of(raise.note("it was last scrubbed %d days ago; check the log of its primary, or raise %s"
                         .formatted(age().toDays(), raise.command())))
                 : Optional.empty();

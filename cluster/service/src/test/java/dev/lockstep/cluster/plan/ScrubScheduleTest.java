@@ -4,10 +4,11 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.scrub.ScrubSchedule;
 import dev.lockstep.cluster.catalog.Catalog;
-import dev.lockstep.cluster.catalog.ScrubRecord;
-import dev.lockstep.cluster.catalog.ScrubRecord.Pass;
-import dev.lockstep.cluster.catalog.ScrubSettings;
+import dev.lockstep.scrub.ScrubRecord;
+import dev.lockstep.scrub.ScrubRecord.Pass;
+import dev.lockstep.scrub.ScrubSettings;
 import dev.lockstep.cluster.pool.RepairRecord;
 import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.Membership;
@@ -19,7 +20,7 @@ import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 
 class ScrubScheduleTest {
-    private static final ScrubSettings DEFAULT = ScrubSettings.of(Catalog.EMPTY);
+    private static final ScrubSettings DEFAULT = Catalog.EMPTY.scrubSettings();
     private static final long MINUTE = Duration.ofMinutes(1).toMillis();
     private static final long DAY = Duration.ofDays(1).toMillis();
     private static final long NOW = 1000 * DAY;
@@ -47,21 +48,21 @@ class ScrubScheduleTest {
     @Test
     void a_new_difference_waits_for_all_members_and_a_known_one_for_a_further_member() {
         Membership all = inSync("a", "b", "c");
-        assertFalse(ScrubSchedule.isUrgent(ScrubRecord.NONE, inSync("a", "b"), true, 4096));
-        assertTrue(ScrubSchedule.isUrgent(ScrubRecord.NONE, all, false, 4096));
-        assertFalse(ScrubSchedule.isUrgent(ScrubRecord.NONE, all, true, 0));
+        assertFalse(ScrubPriority.isUrgent(ScrubRecord.NONE, inSync("a", "b"), true, 4096));
+        assertTrue(ScrubPriority.isUrgent(ScrubRecord.NONE, all, false, 4096));
+        assertFalse(ScrubPriority.isUrgent(ScrubRecord.NONE, all, true, 0));
         ScrubRecord known = new ScrubRecord(NOW, new Pass(1, 0, 4096, List.of()), Pass.NEW);
-        assertFalse(ScrubSchedule.isUrgent(known, all, false, 4096));
-        assertTrue(ScrubSchedule.isUrgent(known, all, true, 0));
+        assertFalse(ScrubPriority.isUrgent(known, all, false, 4096));
+        assertTrue(ScrubPriority.isUrgent(known, all, true, 0));
     }
 
     @Test
     void only_new_damage_on_a_failing_drive_calls_for_an_early_scrub() {
         ScrubRecord record = new ScrubRecord(NOW - MINUTE, Pass.NEW, Pass.NEW);
-        assertTrue(ScrubSchedule.isEndangered(record, new RepairRecord(100, 100, 1, NOW), NOW));
-        assertFalse(ScrubSchedule.isEndangered(record, new RepairRecord(100, 1, 1, NOW), NOW));
-        assertFalse(ScrubSchedule.isEndangered(record, new RepairRecord(100, 100, 1, NOW - DAY), NOW));
-        assertFalse(ScrubSchedule.isEndangered(record, new RepairRecord(100, 100, 1, NOW + DAY), NOW), "a wrong clock");
+        assertTrue(ScrubPriority.isEndangered(record, new RepairRecord(100, 100, 1, NOW), NOW));
+        assertFalse(ScrubPriority.isEndangered(record, new RepairRecord(100, 1, 1, NOW), NOW));
+        assertFalse(ScrubPriority.isEndangered(record, new RepairRecord(100, 100, 1, NOW - DAY), NOW));
+        assertFalse(ScrubPriority.isEndangered(record, new RepairRecord(100, 100, 1, NOW + DAY), NOW), "a wrong clock");
     }
 
     @Test
@@ -73,15 +74,15 @@ class ScrubScheduleTest {
     @Test
     void a_scrub_is_overdue_after_a_missed_interval_unless_scrubbing_is_off() {
         ScrubRecord old = new ScrubRecord(NOW - 16 * DAY, Pass.NEW, Pass.NEW);
-        assertTrue(ScrubSchedule.isOverdue(DEFAULT, old, NOW));
-        assertFalse(ScrubSchedule.isOverdue(DEFAULT, old, NOW - 2 * DAY));
-        assertFalse(ScrubSchedule.isOverdue(new ScrubSettings(0, 1 << 20), old, NOW));
+        assertTrue(ScrubSchedule.isOverdue(DEFAULT, old.completedMs(), NOW));
+        assertFalse(ScrubSchedule.isOverdue(DEFAULT, old.completedMs(), NOW - 2 * DAY));
+        assertFalse(ScrubSchedule.isOverdue(new ScrubSettings(0, 1 << 20), old.completedMs(), NOW));
     }
 
     @Test
     void invalid_settings_are_reported_and_do_not_stop_the_scrubbing() {
-        Catalog catalog = Catalog.of(Map.of(ScrubSettings.KEY, "{\"bytesPerSecond\": 0}"));
-        assertTrue(catalog.faults().containsKey(ScrubSettings.KEY));
-        assertEquals(DEFAULT, ScrubSettings.of(catalog));
+        Catalog catalog = Catalog.of(Map.of(Catalog.SCRUB, "{\"bytesPerSecond\": 0}"));
+        assertTrue(catalog.faults().containsKey(Catalog.SCRUB));
+        assertEquals(DEFAULT, catalog.scrubSettings());
     }
 }

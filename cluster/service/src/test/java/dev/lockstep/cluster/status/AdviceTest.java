@@ -17,7 +17,7 @@ import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Links;
 import dev.lockstep.cluster.catalog.Presence;
 import dev.lockstep.cluster.catalog.RecordJson;
-import dev.lockstep.cluster.catalog.ScrubRecord;
+import dev.lockstep.scrub.ScrubRecord;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.cluster.host.HostReport;

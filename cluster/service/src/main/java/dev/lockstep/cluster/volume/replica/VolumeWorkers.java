@@ -4,7 +4,7 @@ import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Links;
 import dev.lockstep.cluster.catalog.RebuildSettings;
-import dev.lockstep.cluster.catalog.ScrubSettings;
+import dev.lockstep.scrub.ScrubSettings;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.cluster.host.HostCalls;
@@ -91,7 +91,7 @@ public final class VolumeWorkers implements AutoCloseable {
         }
         Catalog catalog = view.catalog();
         host.nodes().limitRebuilds(RebuildSettings.of(catalog).bytesPerSecond());
-        host.nodes().limitBackfill(ScrubSettings.of(catalog).bytesPerSecond());
+        host.nodes().limitBackfill(catalog.scrubSettings().bytesPerSecond());
         Set<String> deleted = catalog.tombstones().values().stream()
                 .filter(tombstone -> tombstone.involves(host.name()))
                 .map(VolumeRecord::name)

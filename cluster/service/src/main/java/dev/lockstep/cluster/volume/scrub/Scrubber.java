@@ -1,12 +1,13 @@
 package dev.lockstep.cluster.volume.scrub;
 
+import dev.lockstep.cluster.plan.ScrubPriority;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.ReplicaDrive;
-import dev.lockstep.cluster.catalog.ScrubRecord;
-import dev.lockstep.cluster.catalog.ScrubSettings;
+import dev.lockstep.scrub.ScrubRecord;
+import dev.lockstep.scrub.ScrubSettings;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.host.LocalHost;
-import dev.lockstep.cluster.plan.ScrubSchedule;
+import dev.lockstep.scrub.ScrubSchedule;
 import dev.lockstep.cluster.pool.RepairRecord;
 import dev.lockstep.colo.Side;
 import dev.lockstep.colo.Status;
@@ -91,7 +92,7 @@ public final class Scrubber implements Loop.Step {
             }
             scrub.save();
         }
-        ScrubSettings settings = ScrubSettings.of(view.catalog());
+        ScrubSettings settings = view.catalog().scrubSettings();
         Map<VolumeRecord, Long> times = own.stream().collect(Collectors.toMap(it -> it, it -> dueMs(view, it, nowMs)));
         ToLongFunction<VolumeRecord> dueMs = it -> Objects.requireNonNull(times.get(it));
         List<VolumeRecord> due = own.stream()
@@ -132,16 +133,16 @@ public final class Scrubber implements Loop.Step {
         Membership membership = view.membership(volume).orElseThrow();
         boolean hasNewVoter = record.differingBytes() > 0
                 && primary(volume).filter(scrub::hasNewVoter).isPresent();
-        if (ScrubSchedule.isUrgent(record, membership, hasNewVoter, undecidedBytes(volume))) {
+        if (ScrubPriority.isUrgent(record, membership, hasNewVoter, undecidedBytes(volume))) {
             return 0;
         }
-        ScrubSettings settings = ScrubSettings.of(view.catalog());
+        ScrubSettings settings = view.catalog().scrubSettings();
         if (!settings.isEnabled()) {
             return Long.MAX_VALUE;
         }
         return membership.inSync().stream()
                         .flatMap(it -> ReplicaDrive.of(view.catalog(), it, volume).stream())
-                        .anyMatch(it -> ScrubSchedule.isEndangered(record, RepairRecord.of(view.catalog(), it), nowMs))
+                        .anyMatch(it -> ScrubPriority.isEndangered(record, RepairRecord.of(view.catalog(), it), nowMs))
                 ? record.completedMs()
                 : ScrubSchedule.dueMs(settings, record, seenMs.getOrDefault(volume.id(), nowMs), nowMs);
     }

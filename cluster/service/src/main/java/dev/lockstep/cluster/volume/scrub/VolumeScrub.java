@@ -1,7 +1,7 @@
 package dev.lockstep.cluster.volume.scrub;
 
-import dev.lockstep.cluster.catalog.ScrubRecord;
-import dev.lockstep.cluster.catalog.ScrubRecord.Pass;
+import dev.lockstep.scrub.ScrubRecord;
+import dev.lockstep.scrub.ScrubRecord.Pass;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.event.ClusterEvent;
 import dev.lockstep.cluster.host.LocalHost;
@@ -216,7 +216,7 @@ final class VolumeScrub {
             if (record.completedMs() != stored.completedMs()
                     || (record.differingBytes() > 0) != (stored.differingBytes() > 0)
                     || (!record.equals(stored) && nextSave.hasPassed())) {
-                record.store(host.store().etcd(), membershipId);
+                host.store().storeScrub(membershipId, record);
                 stored = record;
                 nextSave = Deadline.after(saves.next());
             }

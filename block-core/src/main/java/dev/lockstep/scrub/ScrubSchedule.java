@@ -1,9 +1,5 @@
-package dev.lockstep.cluster.plan;
+package dev.lockstep.scrub;
 
-import dev.lockstep.cluster.catalog.ScrubRecord;
-import dev.lockstep.cluster.catalog.ScrubSettings;
-import dev.lockstep.cluster.pool.RepairRecord;
-import dev.lockstep.colo.machine.Membership;
 import java.time.Duration;
 import java.util.Collections;
 import java.util.List;
@@ -42,25 +38,6 @@ public final class ScrubSchedule {
         return record.current().endBytes() > 0 ? Math.min(dueMs, nowMs) : dueMs;
     }
 
-    /// Whether a volume is compared at once, even if scrubbing is off, because its status may be wrong: a member has
-    /// returned that may decide a known difference, or the computation of checksums has met a new one. That counts
-    /// only while all members are in sync, so that a rolling upgrade raises no needless warning.
-    ///
-    /// @param hasNewVoter whether a member in sync has missed a part of the last comparison, or has been away since
-    /// @param undecidedBytes what the computation of checksums has left different
-    public static boolean isUrgent(
-            ScrubRecord record, Membership membership, boolean hasNewVoter, long undecidedBytes) {
-        return record.differingBytes() > 0
-                ? hasNewVoter
-                : undecidedBytes > 0
-                        && membership.inSync().size() == membership.members().size();
-    }
-
-    /// Whether a failing drive has damaged blocks since a volume's last scrub, so that its replica probably has more.
-    public static boolean isEndangered(ScrubRecord record, RepairRecord drive, long nowMs) {
-        return drive.isFailing() && record.completedMs() < drive.lastMs() && drive.lastMs() <= nowMs;
-    }
-
     /// Returns the pause after a step. It keeps the rate, and leaves slow disks alone for half of the time.
     public static Duration pause(ScrubSettings settings, long dataBytes, Duration took) {
         Duration allowed = Duration.ofSeconds(dataBytes).dividedBy(settings.bytesPerSecond());
@@ -68,8 +45,8 @@ public final class ScrubSchedule {
     }
 
     /// Whether a volume has missed a whole interval, and a day more.
-    public static boolean isOverdue(ScrubSettings settings, ScrubRecord record, long nowMs) {
+    public static boolean isOverdue(ScrubSettings settings, long completedMs, long nowMs) {
         Duration limit = Duration.ofSeconds(2 * settings.intervalSeconds()).plus(OVERDUE_MARGIN);
-        return settings.isEnabled() && record.completedMs() > 0 && nowMs - record.completedMs() > limit.toMillis();
+        return settings.isEnabled() && completedMs > 0 && nowMs - completedMs > limit.toMillis();
     }
 }

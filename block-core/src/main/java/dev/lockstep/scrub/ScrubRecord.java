@@ -1,20 +1,11 @@
-package dev.lockstep.cluster.catalog;
+package dev.lockstep.scrub;
 
-import dev.lockstep.colo.arbiter.EtcdClient;
-import dev.lockstep.qmp.Json;
-import java.io.IOException;
 import java.util.Collection;
 import java.util.List;
 import java.util.Objects;
-import java.util.Optional;
 import java.util.stream.Stream;
-import tools.jackson.databind.JsonNode;
-import tools.jackson.databind.node.ObjectNode;
 
-/// The last complete comparison of a volume's replicas, and the scrub that is under way.
-///
-/// The volume's primary stores it beside the membership record, with which it is deleted. It is not a part of the
-/// catalog, so that a change costs the other hosts no write to their pools.
+/// The last complete comparison of a disk's copies, and the scrub that is under way.
 ///
 /// @param completedMs when the last comparison ended, since the epoch; 0 if there has been none
 public record ScrubRecord(long completedMs, Pass last, Pass current) {
@@ -57,19 +48,22 @@ public record ScrubRecord(long completedMs, Pass last, Pass current) {
         return Math.max(last.differingBytes, current.differingBytes);
     }
 
-    /// Stores the record, unless the volume's membership record has been deleted.
-    public void store(EtcdClient etcd, String membershipId) throws IOException, InterruptedException {
-        String prefix = CatalogStore.ROOT + membershipId;
-        ObjectNode transaction = Json.object();
-        transaction
-                .putArray("compare")
-                .add(CatalogStore.key(prefix + "/members")
-                        .put("target", "VERSION")
-                        .put("result", "GREATER")
-                        .put("version", 0));
-        transaction
-                .putArray("success")
-                .add(CatalogStore.operation(prefix + "/scrub", Optional.of(RecordJson.text(this))));
-        JsonNode _ = etcd.call("kv/txn", transaction);
+    /// Returns the text that [#parse] reads: seven numbers. It omits the hosts, which only a cluster records.
+    public String format() {
+        return Stream.of(last, current)
+                .map(it -> " " + it.endBytes + " " + it.repairedBytes + " " + it.differingBytes)
+                .reduce(Long.toString(completedMs), String::concat);
+    }
+
+    /// Returns the record in a text, or [#NONE] if that is invalid, so that the disk is scrubbed soon.
+    public static ScrubRecord parse(String text) {
+        if (!text.strip().matches("[0-9]{1,18}( [0-9]{1,18}){6}")) {
+            return NONE;
+        }
+        long[] numbers = Stream.of(text.strip().split(" ")).mapToLong(Long::parseLong).toArray();
+        return new ScrubRecord(
+                numbers[0],
+                new Pass(numbers[1], numbers[2], numbers[3], List.of()),
+                new Pass(numbers[4], numbers[5], numbers[6], List.of()));
     }
 }
