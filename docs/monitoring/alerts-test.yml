@@ -100,6 +100,21 @@ tests:
       - {eval_time: 4m, expr: *firing, exp_samples: [{labels: '{alertname="LockstepMemberNotInSync"}', value: 1}]}
       - {eval_time: 9m, expr: *firing, exp_samples: [{labels: '{alertname="LockstepCopiesDiffer"}', value: 1}]}
 
+  - name: scrubs leave damage, and then do not complete
+    interval: 1m
+    input_series:
+      - {series: 'lockstep_quorum_scrub_differing_bytes{instance="a", node="q"}', values: 4096x9 0x70}
+      - {series: 'lockstep_pair_scrub_differing_bytes{instance="a", pair="vm1"}', values: 4096x9 0x70}
+      - {series: 'lockstep_quorum_scrub_overdue{instance="a", node="q"}', values: 0x9 1x70}
+      - {series: 'lockstep_pair_scrub_overdue{instance="a", pair="vm1"}', values: 0x9 1x70}
+    promql_expr_test:
+      - eval_time: 8m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="LockstepQuorumDamaged"}', value: 1}
+          - {labels: '{alertname="LockstepCopiesDiffer"}', value: 1}
+      - {eval_time: 75m, expr: *firing, exp_samples: [{labels: '{alertname="LockstepScrubOverdue"}', value: 2}]}
+
   - name: a host of a cluster is cut off, and another is drained and off
     interval: 1m
     input_series:

@@ -57,10 +57,24 @@ groups:
           summary: 'The member {{ $labels.member }} of {{ $labels.pair }} is {{ $labels.state }}. Run `lockstep colo status` on {{ $labels.instance }}.'
 
       - alert: LockstepCopiesDiffer
-        expr: lockstep_pair_verification_differing_bytes > 0
+        expr: lockstep_pair_verification_differing_bytes > 0 or lockstep_pair_scrub_differing_bytes > 0
         labels: {severity: critical}
         annotations:
           summary: 'The copies of {{ $labels.pair }} differ. `lockstep colo verify` lists the ranges, and `--repair` corrects them.'
+
+      - alert: LockstepQuorumDamaged
+        expr: lockstep_quorum_scrub_differing_bytes > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: 'A quorum on {{ $labels.instance }} has damage that is not repaired. `lockstep quorum status` shows the remedy.'
+
+      - alert: LockstepScrubOverdue
+        expr: lockstep_quorum_scrub_overdue == 1 or lockstep_pair_scrub_overdue == 1
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: 'The scrub of {{ or $labels.pair "a quorum" }} on {{ $labels.instance }} is overdue. Check the status and the log, or raise --scrub-rate.'
 
       - alert: LockstepArbiterUnavailable
         expr: lockstep_pair_arbiter{arbiter="unavailable"}

@@ -200,7 +200,7 @@ public final class Scrub {
                 record.last().repairedBytes(),
                 disk.differingBytes(record),
                 record.current().endBytes(),
-                current != null && ScrubSchedule.isOverdue(current, sinceMs, nowMs),
+                current != null && obstacle == null && ScrubSchedule.isOverdue(current, sinceMs, nowMs),
                 obstacle == null ? failure : obstacle);
     }
 }

@@ -83,7 +83,9 @@ record MonitorMetrics(ServerState server) {
             // A quorum without checksums has none for any byte.
             double bytes = quorum.path(quorum.has("unchecked-bytes") ? "unchecked-bytes" : "size")
                     .asDouble();
-            families.gauge("lockstep_quorum_unchecked_bytes", labels("node", quorum, "node-name"), bytes);
+            Labels labels = labels("node", quorum, "node-name");
+            families.gauge("lockstep_quorum_unchecked_bytes", labels, bytes);
+            families.gauges("lockstep_quorum_scrub", labels, quorum.path("scrub"));
         }
         for (JsonNode pair : server.list("colo-status")) {
             Labels labels = labels("pair", pair, "name");

@@ -1,5 +1,6 @@
 package dev.lockstep.cli.cluster;
 
+import dev.lockstep.cli.common.Timestamps;
 import dev.lockstep.block.Units;
 import dev.lockstep.block.text.Sizes;
 import dev.lockstep.cli.common.AnswerTable;
@@ -184,7 +185,7 @@ public final class StatusText {
 
     private static String absence(String host, ClusterStatus.Absence absence) {
         String downtime = "Host %s has been down for %s%s."
-                .formatted(host, absence.exact() ? "" : "at least ", age(Duration.ofSeconds(absence.seconds())));
+                .formatted(host, absence.exact() ? "" : "at least ", Timestamps.age(Duration.ofSeconds(absence.seconds())));
         Long seconds = absence.rebuildInSeconds();
         if (seconds == null) {
             return downtime;
@@ -194,7 +195,7 @@ public final class StatusText {
                 .formatted(
                         downtime,
                         replicas == 1 ? "1 replica" : replicas + " replicas",
-                        seconds == 0 ? "is queued" : "begins in " + age(Duration.ofSeconds(seconds)));
+                        seconds == 0 ? "is queued" : "begins in " + Timestamps.age(Duration.ofSeconds(seconds)));
     }
 
     private static String version(ClusterStatus.HostStatus host) {
@@ -276,7 +277,7 @@ public final class StatusText {
 
     private static String scrub(VolumeStatus.Scrub scrub, long sizeBytes) {
         List<String> facts = new ArrayList<>();
-        facts.add(scrub.ageSeconds() == null ? "never" : age(Duration.ofSeconds(scrub.ageSeconds())) + " ago");
+        facts.add(scrub.ageSeconds() == null ? "never" : Timestamps.age(Duration.ofSeconds(scrub.ageSeconds())) + " ago");
         if (scrub.repairedBytes() > 0) {
             facts.add("repaired " + Sizes.human(scrub.repairedBytes())
                     + (scrub.repairedHosts().isEmpty() ? "" : " on " + String.join(", ", scrub.repairedHosts())));
@@ -292,14 +293,6 @@ public final class StatusText {
             facts.add("the next one has reached " + Units.percent(scrub.progressBytes(), sizeBytes));
         }
         return String.join("; ", facts);
-    }
-
-    private static String age(Duration age) {
-        return age.toDays() > 1
-                ? age.toDays() + " days"
-                : age.toHours() > 1
-                        ? age.toHours() + " h"
-                        : age.toMinutes() > 1 ? age.toMinutes() + " min" : age.toSeconds() + " s";
     }
 
     /// Returns the copies of a volume, and what choosing each may lose.

@@ -1,5 +1,6 @@
 package dev.lockstep.cli.common;
 
+import java.time.Duration;
 import java.time.Instant;
 import java.time.ZoneId;
 import java.time.format.DateTimeFormatter;
@@ -11,6 +12,15 @@ public final class Timestamps {
             DateTimeFormatter.ofPattern("uuuu-MM-dd'T'HH:mm:ss.SSSXXX", Locale.ROOT);
 
     private Timestamps() {}
+
+    /// Returns an age in one unit, such as `3 days` or `20 min`.
+    public static String age(Duration age) {
+        return age.toDays() > 1
+                ? age.toDays() + " days"
+                : age.toHours() > 1
+                        ? age.toHours() + " h"
+                        : age.toMinutes() > 1 ? age.toMinutes() + " min" : age.toSeconds() + " s";
+    }
 
     /// Returns ISO 8601 local time with milliseconds and offset: `2026-03-01T12:30:01.250+01:00`.
     public static String format(Instant time) {
