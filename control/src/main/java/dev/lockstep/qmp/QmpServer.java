@@ -20,6 +20,7 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ConcurrentSkipListSet;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.atomic.AtomicLong;
+import java.util.function.BiConsumer;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -72,6 +73,7 @@ public final class QmpServer implements AutoCloseable {
 
     private final AtomicLong changes = new AtomicLong();
     private volatile boolean closed;
+    private volatile BiConsumer<String, ObjectNode> eventListener = (_, _) -> {};
 
     private final Set<ServerConnection> connections = ConcurrentHashMap.newKeySet();
     private final Listeners listeners = new Listeners(this);
@@ -211,6 +213,12 @@ public final class QmpServer implements AutoCloseable {
         recent.add(message);
         byte[] line = Json.line(message);
         connections.forEach(connection -> connection.event(line));
+        eventListener.accept(name, data);
+    }
+
+    /// Also passes each event to a listener, which must not block.
+    public void onEvent(BiConsumer<String, ObjectNode> listener) {
+        eventListener = listener;
     }
 
     /// Returns the current number of connections.

@@ -23,18 +23,18 @@ import org.jspecify.annotations.Nullable;
 /// Configures and starts the systemd services of a host on which the package is installed. Needs root.
 public final class SystemServices {
     public static final String UNIT = "lockstep@cluster";
-    static final String USER = "lockstep";
+    public static final String USER = "lockstep";
     public static final String CLIENT_GROUP = "lockstep-clients";
     static final String ETCD_GROUP = "etcd";
     public static final Path DATA = Path.of("/var/lib/lockstep");
     static final Path ETCD_DATA = Path.of("/var/lib/etcd");
-    static final Path UNITS = Path.of("/etc/systemd/system");
+    public static final Path UNITS = Path.of("/etc/systemd/system");
     public static final Path SOCKETS = Path.of("/run/lockstep");
 
     private static final Path CONFIGURATION = Path.of("/etc/lockstep");
 
     /// The directories that the unit makes read-only, and those that it hides. It sees later mounts everywhere else.
-    private static final List<String> READ_ONLY = List.of("/usr", "/boot", "/efi", "/etc");
+    public static final List<String> READ_ONLY = List.of("/usr", "/boot", "/efi", "/etc");
 
     private static final List<String> HIDDEN = List.of("/home", "/root", "/run/user", "/tmp", "/var/tmp");
 
@@ -72,7 +72,7 @@ public final class SystemServices {
 
     /// Checks that the services can be set up, and that no other program uses the etcd that this would replace.
     public static void check(boolean runsEtcd) throws IOException, InterruptedException {
-        if (!Files.isWritable(UNITS) || !Files.isDirectory(Path.of("/run/systemd/system"))) {
+        if (!isConfigurable()) {
             throw new IOException("cannot set up the service: this needs root and systemd. Run the command as root,"
                     + " or set LOCKSTEP_CONFIG_DIR to only write the configuration there");
         }
@@ -109,11 +109,9 @@ public final class SystemServices {
         run("chown", USER + ":", "--", pool.toString());
         run("chmod", "o-rwx", "--", pool.toString());
         if (!pool.startsWith(DATA)) {
-            String path =
-                    pool.toString().replace("\\", "\\\\").replace("\"", "\\\"").replace("%", "%%");
             // With RequiresMountsFor or ReadWritePaths, a dead drive prevents the start of the service.
             String exception = READ_ONLY.stream().anyMatch(pool.toRealPath()::startsWith)
-                    ? "\n[Service]\nReadWritePaths=\"-%s\"\n".formatted(path)
+                    ? "\n[Service]\nReadWritePaths=\"-%s\"\n".formatted(escaped(pool))
                     : "";
             files.write(
                     UNITS.resolve(UNIT + ".service.d/pool.conf"),
@@ -121,8 +119,18 @@ public final class SystemServices {
         }
     }
 
+    /// Returns a path as systemd reads it between double quotes.
+    public static String escaped(Path path) {
+        return path.toString().replace("\\", "\\\\").replace("\"", "\\\"").replace("%", "%%");
+    }
+
+    /// Returns whether this process can configure the services of a running systemd.
+    public static boolean isConfigurable() {
+        return Files.isWritable(UNITS) && Files.isDirectory(Path.of("/run/systemd/system"));
+    }
+
     /// Returns the names of the units that could mount a directory. `WantsMountsFor` would need systemd 256.
-    private static String mountUnits(Path directory) throws IOException, InterruptedException {
+    public static String mountUnits(Path directory) throws IOException, InterruptedException {
         Stream<String> paths = Stream.iterate(
                         directory,
                         it -> it.getNameCount() > 0,
@@ -257,7 +265,8 @@ public final class SystemServices {
         }
     }
 
-    private static void run(String... command) throws IOException, InterruptedException {
+    /// Runs a program, and fails with its output unless it succeeds.
+    public static void run(String... command) throws IOException, InterruptedException {
         String _ = output(command);
     }
 

@@ -15,6 +15,7 @@ import dev.lockstep.colo.machine.ReplicaState;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.secondary.TargetExports;
+import dev.lockstep.colo.volume.ActorAuthority;
 import dev.lockstep.colo.volume.ClientServer;
 import dev.lockstep.colo.volume.Forwarder;
 import dev.lockstep.colo.volume.HostVolume;
@@ -300,7 +301,7 @@ final class NodeExports implements HostVolume.Replica {
             endRoute(volume);
         } else if (node.durableIdentity().isPresent() && (current != null || isServing(node))) {
             if (current == null) {
-                current = new PrimaryVolume(options.name, disks, actor.get(), targetServer());
+                current = new PrimaryVolume(options.name, disks, new ActorAuthority(actor.get()), targetServer());
                 primary = current;
                 offerDisks(volume);
             }

@@ -10,14 +10,10 @@ import dev.lockstep.block.WriteRecord;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.colo.actor.Actor;
-import dev.lockstep.colo.machine.DiskState;
 import dev.lockstep.colo.machine.Identity;
 import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Nonce;
-import dev.lockstep.colo.machine.Order;
 import dev.lockstep.colo.machine.Ownership;
-import dev.lockstep.colo.machine.ReplicaState;
-import dev.lockstep.colo.machine.Role;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.server.NbdServer;
 import java.nio.ByteBuffer;
@@ -27,7 +23,6 @@ import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.RejectedExecutionException;
 import java.util.concurrent.Semaphore;
-import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.stream.IntStream;
@@ -51,13 +46,10 @@ public final class PrimaryVolume implements Route, AutoCloseable {
     private record OpenWriter(
             String host, List<Gate> gates, @Nullable Channel remote) {}
 
-    /// How long a flush waits for the state machine to record a loss.
-    private static final long LOSS_RECORD_NANOS = TimeUnit.SECONDS.toNanos(10);
-
     private final String pair;
     private final List<VolumeDisk> disks;
     private final List<BlockDevice> served;
-    private final Actor actor;
+    private final VolumeAuthority authority;
     private final NbdServer server;
 
     /// Lets one thread at a time change the write channel.
@@ -77,10 +69,10 @@ public final class PrimaryVolume implements Route, AutoCloseable {
     private volatile boolean closed;
 
     /// @param server the `--listen` server, which asks [#export] for the exports of other hosts
-    public PrimaryVolume(String pair, List<VolumeDisk> disks, Actor actor, NbdServer server) {
+    public PrimaryVolume(String pair, List<VolumeDisk> disks, VolumeAuthority authority, NbdServer server) {
         this.pair = pair;
         this.disks = disks;
-        this.actor = actor;
+        this.authority = authority;
         this.server = server;
         served = disks.stream()
                 .<BlockDevice>map(disk -> new ServedDisk(disk.device()))
@@ -89,12 +81,12 @@ public final class PrimaryVolume implements Route, AutoCloseable {
     }
 
     private Nonce generation() {
-        return actor.node().durableIdentity().orElseThrow().generation();
+        return authority.generation();
     }
 
     /// Returns the version of the membership record at which the volume's last revert began, or 0.
     public long revertedAt() {
-        return actor.node()
+        return authority
                 .membership()
                 .flatMap(Membership::snapshots)
                 .map(Membership.Snapshots::revertedAt)
@@ -151,7 +143,7 @@ public final class PrimaryVolume implements Route, AutoCloseable {
     }
 
     private boolean mayWrite(String host) {
-        return actor.node()
+        return authority
                 .membership()
                 .map(record -> record.writers().isEmpty() || record.writers().contains(host))
                 .orElse(true);
@@ -184,14 +176,10 @@ public final class PrimaryVolume implements Route, AutoCloseable {
 
     /// Returns what another host needs to use the volume; null while the node holds requests.
     VolumeProtocol.@Nullable Offer offer() {
-        ReplicaState node = actor.node();
+        VolumeAuthority.View node = authority.view();
         Channel current = readers;
-        Identity identity = node.durableIdentity().orElseThrow();
-        if (closed
-                || node.role() != Role.PRIMARY
-                || node.holdsWrites()
-                || node.isReverting()
-                || !identity.generation().equals(current.generation())) {
+        Identity identity = node.identity();
+        if (closed || !node.isServing() || !identity.generation().equals(current.generation())) {
             return null;
         }
         OpenWriter open = writer;
@@ -242,14 +230,12 @@ public final class PrimaryVolume implements Route, AutoCloseable {
     private long acquire(Nonce group, long heldTerm) throws BlockException {
         Optional<String> refusal;
         try {
-            refusal = closed
-                    ? Optional.of("this node does not serve the volume")
-                    : actor.ask(new Order.Acquire(group, heldTerm));
+            refusal = closed ? Optional.of("this node does not serve the volume") : authority.acquire(group, heldTerm);
         } catch (InterruptedException e) {
             Thread.currentThread().interrupt();
             throw new BlockException(Kind.GONE, "interrupted while acquiring the volume", e);
         }
-        Optional<Ownership> owner = actor.node().owner();
+        Optional<Ownership> owner = authority.owner();
         if (refusal.isEmpty() && owner.filter(it -> it.group().equals(group)).isPresent()) {
             return owner.get().term();
         }
@@ -282,21 +268,13 @@ public final class PrimaryVolume implements Route, AutoCloseable {
 
     /// Keeps a flush from succeeding after a failed one until the hosts can learn of the loss.
     private void awaitLossRecorded() throws BlockException {
-        if (!actor.node().isLossRecorded()) {
-            boolean _ = actor.await(
-                    node -> node.isLossRecorded()
-                            || node.role() != Role.PRIMARY
-                            || node.diskState() == DiskState.FAILED,
-                    LOSS_RECORD_NANOS);
-            if (!actor.node().isLossRecorded()) {
-                actor.awaitHandled();
-                throw new BlockException(
-                        Kind.IO, "%s: an earlier flush has failed, so acknowledged writes may be lost".formatted(pair));
-            }
+        if (!authority.awaitLossRecorded()) {
+            throw new BlockException(
+                    Kind.IO, "%s: an earlier flush has failed, so acknowledged writes may be lost".formatted(pair));
         }
         if (!generation().equals(readers.generation())) {
             // This host's volume learns of the generation in the step that is under way.
-            actor.awaitHandled();
+            authority.awaitHandled();
         }
     }
 
@@ -399,7 +377,7 @@ public final class PrimaryVolume implements Route, AutoCloseable {
                 request.run();
             } catch (BlockException e) {
                 // A disk failure has been posted by now. If it demotes the node, this volume is closed after the wait.
-                actor.awaitHandled();
+                authority.awaitHandled();
                 throw e;
             }
         }

@@ -18,8 +18,6 @@ public final class VolumeOwnership {
     public static final String REVOKED =
             "another host has written to the volume and owns it now; only one host may write at a time";
 
-    private static final int TERMS_PER_EPOCH_BITS = 16;
-
     private VolumeOwnership() {}
 
     /// Handles the events that concern ownership, and returns whether the event was one.
@@ -75,17 +73,13 @@ public final class VolumeOwnership {
             return;
         }
         if (t.node.owner.filter(owner -> owner.group().equals(order.group())).isEmpty()) {
-            long term = Ownership.termOf(t.node.owner);
-            if (order.heldTerm() > 0 && order.heldTerm() <= term) {
+            Optional<Ownership> next = Ownership.grant(t.node.owner, order.group(), order.heldTerm(), t.node.epoch());
+            if (next.isEmpty()) {
                 t.reject(requester, REVOKED);
                 return;
             }
             rejectWaiting(t, "another host acquired the volume at the same time");
-            // The next epoch keeps the term of a new owner above all that an older release has granted and forgotten.
-            long next = order.heldTerm() > 0
-                    ? order.heldTerm()
-                    : Math.max(term + 1, (t.node.epoch() + 1) << TERMS_PER_EPOCH_BITS);
-            t.node.owner = Optional.of(new Ownership(next, order.group()));
+            t.node.owner = next;
         }
         t.node.ownerRequests =
                 Stream.concat(t.node.ownerRequests.stream(), Stream.of(request)).toList();
