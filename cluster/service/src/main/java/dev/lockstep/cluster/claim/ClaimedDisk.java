@@ -3,12 +3,8 @@ package dev.lockstep.cluster.claim;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
-import dev.lockstep.block.Capabilities;
-import dev.lockstep.block.Extent;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.WriteFlag;
-import dev.lockstep.block.graph.Abortable;
-import dev.lockstep.block.graph.Resizable;
 import dev.lockstep.cluster.call.Network;
 import dev.lockstep.cluster.volume.VolumeCalls;
 import dev.lockstep.cluster.volume.VolumeClient;
@@ -17,48 +13,26 @@ import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteOptions;
 import dev.lockstep.nbd.client.UnflushedWrites;
-import dev.lockstep.runtime.Loop;
 import dev.lockstep.runtime.Task;
-import dev.lockstep.runtime.Time;
 import java.io.IOException;
 import java.nio.ByteBuffer;
-import java.time.Duration;
-import java.util.ArrayList;
 import java.util.EnumSet;
-import java.util.List;
 import java.util.Objects;
 import java.util.Set;
-import java.util.concurrent.Semaphore;
 import java.util.concurrent.atomic.AtomicLong;
-import java.util.concurrent.atomic.AtomicReference;
 import org.jspecify.annotations.Nullable;
-import org.slf4j.Logger;
-import org.slf4j.LoggerFactory;
 
 /// A claimed volume as its holder's kernel uses it. It outlives the host's service. Thread-safe.
 ///
-/// Requests wait without a limit for the service, for a primary and for space. Before a new connection carries any,
-/// the service confirms the claim and the volume's history, and unflushed writes that may be lost are read back. If
-/// the kernel's caches may no longer match the volume, all requests fail from then on.
-public final class ClaimedDisk implements BlockDevice, Resizable {
-    public static final String REVOKED = "the volume was taken from this host";
+/// Before a new connection carries requests, the service confirms the claim and the volume's history, and unflushed
+/// writes that may be lost are read back.
+public final class ClaimedDisk extends WaitingDisk {
     static final String WRITES_LOST = "the volume has lost writes";
-
-    private static final Logger LOG = LoggerFactory.getLogger("lockstep.mount");
-    private static final Duration RETRY_INTERVAL = Duration.ofMillis(250);
-
-    /// A history has a limited number of generations, so even an idle disk has to follow it.
-    private static final Duration CHECK_INTERVAL = Duration.ofSeconds(5);
 
     /// Keeps the unflushed writes few enough to be verified, here and in the service.
     private static final long UNFLUSHED_BYTES_MAX = 64 << 20;
 
     private static final int BLOCK_BYTES = 4096;
-    private static final int ALL = Integer.MAX_VALUE;
-
-    private interface Request {
-        void run(BlockDevice connection) throws BlockException;
-    }
 
     private final String volume;
     private final String claim;
@@ -66,7 +40,6 @@ public final class ClaimedDisk implements BlockDevice, Resizable {
     private final Task.Work<VolumeClient> service;
     private final Network network;
     private final RemoteOptions export;
-    private final Loop checks;
     private final UnflushedWrites unflushed = new UnflushedWrites(UnflushedWrites.Unverifiable.LOST);
     private final RangeLock writeOrder = new RangeLock();
 
@@ -74,15 +47,8 @@ public final class ClaimedDisk implements BlockDevice, Resizable {
     private final AtomicLong writtenBytes = new AtomicLong();
 
     private final AtomicLong flushedBytes = new AtomicLong();
-    private final AtomicReference<@Nullable String> failure = new AtomicReference<>();
 
-    /// A request or a check takes one permit, and a change of the connection takes all.
-    private final Semaphore access = new Semaphore(ALL, true);
-
-    private volatile @Nullable BlockDevice connection;
-    private volatile long sizeBytes;
-
-    /// Counts the connections. Guarded by `access`, like the fields after it.
+    /// Counts the connections. Only a check or a change of the connection changes it and the fields after it.
     private long route;
 
     private @Nullable String generation;
@@ -96,7 +62,7 @@ public final class ClaimedDisk implements BlockDevice, Resizable {
     /// Whether the disk continues that of an earlier process, and has not connected yet.
     private boolean inherited;
 
-    /// The latest generation that is known to have all writes of the earlier ones. It is also read without `access`.
+    /// The latest generation that is known to have all writes of the earlier ones. Any thread reads it.
     private volatile @Nullable String safeGeneration;
 
     /// Creates a disk that is not connected. The caller makes it known to [ClaimCalls#REVOKE], and then calls [#start].
@@ -112,6 +78,7 @@ public final class ClaimedDisk implements BlockDevice, Resizable {
             Network network,
             Address export,
             Runnable safeGenerationChanged) {
+        super("volume " + volume, /* retriesAfterError= */ 0, safeGenerationChanged);
         this.volume = volume;
         this.claim = claim;
         this.safeGenerationChanged = safeGenerationChanged;
@@ -119,7 +86,6 @@ public final class ClaimedDisk implements BlockDevice, Resizable {
         this.network = network;
         this.export = RemoteOptions.of(new NbdUri(export, volume + ClientServer.RESERVED))
                 .withWaitersRead();
-        checks = new Loop(volume, this::checkPeriodically);
     }
 
     /// Confirms the claim with etcd, and connects.
@@ -148,45 +114,14 @@ public final class ClaimedDisk implements BlockDevice, Resizable {
         inherited = true;
         generation = earlier;
         safeGeneration = earlier;
-        sizeBytes = bytes;
+        assumeSize(bytes);
         // The first flush must reach the volume.
         writtenBytes.set(BLOCK_BYTES);
     }
 
-    /// Waits until the disk is connected or has failed.
-    public void connect() throws BlockException {
-        reconnect(null);
-        checks.start();
-    }
-
     /// Returns what another process needs for [#inherit]; null if it must not continue this disk.
     public @Nullable String safeGeneration() {
-        return failure.get() == null ? safeGeneration : null;
-    }
-
-    /// Takes the volume's present size, which only a new connection shows.
-    public void updateSize() throws BlockException {
-        reconnect(connection);
-    }
-
-    /// Returns why all requests fail; null if they do not.
-    public @Nullable String failure() {
-        return failure.get();
-    }
-
-    /// Fails the waiting requests and all later ones.
-    public void fail(String reason) {
-        if (failure.compareAndSet(null, reason)) {
-            LOG.warn("{}: all requests fail, because {}", description(), reason);
-            safeGenerationChanged.run();
-        }
-        close();
-    }
-
-    private void requireWorking() throws BlockException {
-        if (failure.get() != null) {
-            throw new BlockException(Kind.IO, "%s: %s".formatted(description(), failure.get()));
-        }
+        return failure() == null ? safeGeneration : null;
     }
 
     private ClaimCalls.Verdict check() throws IOException, InterruptedException {
@@ -208,68 +143,35 @@ public final class ClaimedDisk implements BlockDevice, Resizable {
         }
     }
 
-    private Duration checkPeriodically() throws IOException, InterruptedException {
-        access.acquire();
-        BlockDevice used = connection;
-        try {
-            if (check().generation() != null) {
-                return CHECK_INTERVAL;
-            }
-        } finally {
-            access.release();
-        }
-        reconnect(used);
-        return CHECK_INTERVAL;
+    /// A history has a limited number of generations, so even an idle disk has to follow it.
+    @Override
+    protected boolean isCurrent(BlockDevice connection) throws IOException, InterruptedException {
+        return check().generation() != null;
     }
 
-    /// Replaces a connection after its last request has ended, unless another thread has replaced it.
-    private void reconnect(@Nullable BlockDevice old) throws BlockException {
-        // A check keeps its permit while the service hangs.
-        requireWorking();
-        access.acquireUninterruptibly(ALL);
-        try {
-            for (boolean done = !Objects.equals(old, connection); !done; ) {
-                disconnect();
-                requireWorking();
-                done = tryConnect();
-            }
-        } finally {
-            access.release(ALL);
-        }
-    }
-
-    private boolean tryConnect() {
-        try {
-            if (inherited) {
-                // The service forgets the losses that it has recorded when a device begins.
-                ClaimCalls.Verdict _ = check();
-                begin();
-            }
+    @Override
+    protected void establish() throws IOException, InterruptedException {
+        if (inherited) {
+            // The service forgets the losses that it has recorded when a device begins.
             ClaimCalls.Verdict _ = check();
-            BlockDevice fresh = network.open(export);
-            connection = fresh;
-            route++;
-            requireWorking();
-            // A flush succeeds only after the primary's history shows every loss.
-            fresh.flush();
-            // If another process than the one behind the connection replies, the connection is dead.
-            if (check().generation() == null) {
-                throw new IOException("the connection has ended");
-            }
-            if (fresh.size() < sizeBytes || (suspect && !hasUnflushedWrites(fresh))) {
-                fail(WRITES_LOST);
-                return false;
-            }
-            suspect = false;
-            inherited = false;
-            sizeBytes = fresh.size();
-            return true;
-        } catch (IOException | InterruptedException | RuntimeException e) {
-            LOG.debug("{}: cannot connect: {}", description(), e.getMessage());
-            disconnect();
-            pause();
-            return false;
+            begin();
         }
+        ClaimCalls.Verdict _ = check();
+        BlockDevice fresh = network.open(export);
+        route++;
+        adopt(fresh);
+        // A flush succeeds only after the primary's history shows every loss.
+        fresh.flush();
+        // If another process than the one behind the connection replies, the connection is dead.
+        if (check().generation() == null) {
+            throw new IOException("the connection has ended");
+        }
+        if (fresh.size() < size() || (suspect && !hasUnflushedWrites(fresh))) {
+            fail(WRITES_LOST);
+            return;
+        }
+        suspect = false;
+        inherited = false;
     }
 
     /// A write that cannot be read counts as lost, and so do the unknown ones of an earlier process.
@@ -286,80 +188,6 @@ public final class ClaimedDisk implements BlockDevice, Resizable {
             }
             return false;
         }
-    }
-
-    private void pause() {
-        try {
-            Time.sleep(RETRY_INTERVAL);
-        } catch (InterruptedException _) {
-            fail("a request was interrupted");
-            Thread.currentThread().interrupt();
-        }
-    }
-
-    private void execute(Request request) throws BlockException {
-        while (true) {
-            BlockException error;
-            requireWorking();
-            access.acquireUninterruptibly();
-            BlockDevice used = connection;
-            try {
-                requireWorking();
-                if (used == null) {
-                    throw new BlockException(Kind.GONE, "it is not connected yet");
-                }
-                request.run(used);
-                return;
-            } catch (BlockException e) {
-                error = e;
-            } finally {
-                access.release();
-            }
-            switch (error.kind()) {
-                case GONE -> reconnect(used);
-                case NO_SPACE -> pause();
-                case READ_ONLY, DENIED -> fail(REVOKED);
-                default -> throw error;
-            }
-        }
-    }
-
-    @Override
-    public String description() {
-        return "volume " + volume;
-    }
-
-    @Override
-    public long size() {
-        return sizeBytes;
-    }
-
-    @Override
-    public long remeasure() {
-        return sizeBytes;
-    }
-
-    @Override
-    public void resize(long bytes) throws BlockException {
-        throw new BlockException(Kind.UNSUPPORTED, "run `lockstep volume resize` instead");
-    }
-
-    @Override
-    public Capabilities capabilities() {
-        return Capabilities.FULL;
-    }
-
-    @Override
-    public void read(long offset, ByteBuffer target) throws BlockException {
-        execute(it -> it.read(offset, target.duplicate()));
-        target.position(target.limit());
-    }
-
-    @Override
-    public List<Extent> extents(long offset, long length) throws BlockException {
-        List<Extent> extents = new ArrayList<>();
-        execute(it -> extents.addAll(it.extents(offset, length)));
-        return extents;
     }
 
     @Override
@@ -396,11 +224,6 @@ public final class ClaimedDisk implements BlockDevice, Resizable {
     }
 
     @Override
-    public void discard(long offset, long length) throws BlockException {
-        zero(offset, length, WriteFlag.UNMAP);
-    }
-
-    @Override
     public void flush() throws BlockException {
         requireWorking();
         long written = writtenBytes.get();
@@ -412,23 +235,5 @@ public final class ClaimedDisk implements BlockDevice, Resizable {
             });
             flushedBytes.accumulateAndGet(written, Math::max);
         }
-    }
-
-    private void disconnect() {
-        try (BlockDevice last = connection) {
-            if (last instanceof Abortable remote) {
-                remote.abort(new BlockException(Kind.GONE, "the connection was closed"));
-            }
-        } catch (BlockException e) {
-            LOG.debug("{}: {}", description(), e.getMessage());
-        }
-    }
-
-    /// Disconnects without a flush.
-    @Override
-    public void close() {
-        failure.compareAndSet(null, "it is being unmapped");
-        checks.stop();
-        disconnect();
     }
 }
