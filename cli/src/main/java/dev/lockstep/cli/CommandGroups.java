@@ -18,6 +18,7 @@ final class CommandGroups {
             new Group("Run a cluster of three or more hosts", List.of("cluster", "volume", "snapshot", "guest", "csi")),
             new Group("Back up, and recover from a disaster", List.of("backup", "hub", "agent")),
             new Group("Work with images and exports", List.of("img", "io", "copy", "info")),
+            new Group("Watch this host", List.of("status", "monitor")),
             new Group("Inspect and control a running server", List.of("disk", "top", "ctl")),
             new Group("Learn more", List.of("demo", "help")));
 

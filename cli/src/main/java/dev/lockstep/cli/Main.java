@@ -39,6 +39,8 @@ import dev.lockstep.cli.server.EarlyEnd;
 import dev.lockstep.cli.server.ProcessArguments;
 import dev.lockstep.cli.server.SocketAccess;
 import dev.lockstep.cli.server.StandardStreams;
+import dev.lockstep.cli.status.HostStatusCommand;
+import dev.lockstep.cli.status.MonitorCommand;
 import dev.lockstep.cli.vm.VmCommand;
 import dev.lockstep.image.switches.NamedImage;
 import java.util.List;
@@ -182,6 +184,9 @@ public final class Main implements Callable<Integer> {
         String[] separated =
                 BRACKET_COMMANDS.contains(arguments[0]) ? ServerPlace.fold(arguments) : ImgCommand.separated(arguments);
         String[] completed = ShortenedOptions.complete(program, separated);
+        if (arguments[0].equals("monitor")) {
+            completed = MonitorCommand.withDefaultConfig(completed);
+        }
         return OptionFile.insert(program, MonitorOption.expandPairName(program, completed));
     }
 
@@ -241,6 +246,8 @@ public final class Main implements Callable<Integer> {
             case "daemon" -> new DaemonCommand();
             case STORAGE_DAEMON -> new CommandLine(new DaemonCommand()).setCommandName(name);
             case "ctl" -> new CtlCommand();
+            case "status" -> new HostStatusCommand();
+            case "monitor" -> new MonitorCommand();
             case "top" -> new TopCommand();
             case "backup" -> new BackupCommand();
             case "cluster" -> new ClusterCommand();
@@ -277,6 +284,8 @@ public final class Main implements Callable<Integer> {
             case "io" -> IoCommand.class;
             case "daemon" -> DaemonCommand.class;
             case "ctl" -> CtlCommand.class;
+            case "status" -> HostStatusCommand.class;
+            case "monitor" -> MonitorCommand.class;
             case "top" -> TopCommand.class;
             case "backup" -> BackupCommand.class;
             case "cluster" -> ClusterCommand.class;

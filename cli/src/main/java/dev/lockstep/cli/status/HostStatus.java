@@ -1,0 +1,144 @@
+package dev.lockstep.cli.status;
+
+import dev.lockstep.cli.common.Failure;
+import dev.lockstep.cli.common.ServerConfig;
+import dev.lockstep.cli.status.Report.Health;
+import dev.lockstep.cli.status.Report.Problem;
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.time.Instant;
+import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.Callable;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.Future;
+import java.util.concurrent.FutureTask;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.TimeoutException;
+import java.util.stream.Stream;
+
+/// Finds what is configured on this host, and checks all of it in parallel. For one thread.
+final class HostStatus {
+    /// For all checks together. A server's own health check may take five seconds.
+    static final Duration TIMEOUT = Duration.ofSeconds(10);
+
+    private static final Path MOUNTS = Path.of("mounts");
+
+    private final Path directory;
+    private final Unit.Manager systemd;
+
+    /// The latest check of each file. One that hangs, as on NFS, is awaited again instead of being repeated.
+    private final Map<Path, Future<List<Report>>> checks = new HashMap<>();
+
+    HostStatus(Path directory, Unit.Manager systemd) {
+        this.directory = directory.toAbsolutePath().normalize();
+        this.systemd = systemd;
+    }
+
+    /// Uses the configuration directory. The packaged units read only the default one.
+    static HostStatus ofThisHost() {
+        Path directory = ServerConfig.directory();
+        boolean hasUnits =
+                directory.equals(ServerConfig.SYSTEM_DIRECTORY) && Files.isDirectory(Path.of("/run/systemd/system"));
+        return new HostStatus(directory, hasUnits ? Unit::show : Unit.Manager.NONE);
+    }
+
+    /// Returns the reports, in the order of the files' names.
+    ///
+    /// @throws IOException only if the directory cannot be listed
+    List<Report> check() throws IOException, InterruptedException {
+        checks.values().removeIf(Future::isDone);
+        Map<Path, Future<List<Report>>> started = new LinkedHashMap<>();
+        for (Path file : configured()) {
+            started.put(file, start(file, () -> List.of(check(file))));
+        }
+        started.put(MOUNTS, start(MOUNTS, this::mounts));
+        long deadline = System.nanoTime() + TIMEOUT.toNanos();
+        List<Report> reports = new ArrayList<>();
+        for (Map.Entry<Path, Future<List<Report>>> check : started.entrySet()) {
+            Path file = check.getKey();
+            try {
+                reports.addAll(check.getValue().get(deadline - System.nanoTime(), TimeUnit.NANOSECONDS));
+            } catch (TimeoutException _) {
+                reports.add(unknown(file, "no answer within %d seconds; check the server and its drives".formatted(TIMEOUT.toSeconds())));
+            } catch (ExecutionException e) {
+                Throwable cause = e.getCause() == null ? e : e.getCause();
+                String message = cause instanceof IOException failure ? Failure.sentence(failure) : cause.getMessage();
+                reports.add(unknown(file, "it cannot be checked: %s; correct %s, or run this as root".formatted(message, file)));
+            }
+        }
+        return reports;
+    }
+
+    private Report check(Path file) throws IOException, InterruptedException {
+        return extension(file).equals("backup")
+                ? new BackupCheck(file, systemd, Instant.now()).report()
+                : Service.read(file).check(systemd);
+    }
+
+    private Future<List<Report>> start(Path file, Callable<List<Report>> check) {
+        return checks.computeIfAbsent(file, _ -> {
+            FutureTask<List<Report>> task = new FutureTask<>(check);
+            // A file system that hangs would occupy the carrier of a virtual thread.
+            Thread _ = Thread.ofPlatform().daemon().name("status").start(task);
+            return task;
+        });
+    }
+
+    private static Report unknown(Path file, String message) {
+        String kind = switch (extension(file)) {
+            case "conf", "daemon" -> "server";
+            case "host" -> "cluster";
+            case "" -> "mount";
+            default -> extension(file);
+        };
+        return Report.unexamined(file.toString(), stem(file), kind, Health.DOWN, "unknown", message);
+    }
+
+    /// Returns one file for each service and backup.
+    private List<Path> configured() throws IOException {
+        List<Path> files = new ArrayList<>();
+        if (Files.notExists(directory)) {
+            return files;
+        }
+        try (Stream<Path> all = Files.list(directory)) {
+            all.filter(HostStatus::isConfiguration).sorted().forEach(files::add);
+        }
+        for (Path file : List.copyOf(files)) {
+            if (extension(file).equals("conf") && Files.isRegularFile(file)) {
+                files.removeAll(Service.namedFiles(file));
+            }
+        }
+        return files;
+    }
+
+    private static boolean isConfiguration(Path file) {
+        String extension = extension(file);
+        boolean isKnown = extension.matches("conf|backup") || Service.COMMANDS.containsKey(extension);
+        return isKnown && !file.getFileName().toString().startsWith(".");
+    }
+
+    private List<Report> mounts() throws IOException, InterruptedException {
+        List<Report> reports = new ArrayList<>();
+        for (Unit unit : systemd.show("--state=failed", "*.mount")) {
+            if (unit.get("Type").equals("lockstep")) {
+                Problem problem = new Problem("mount", "failed", "it could not be mounted; " + unit.remedy());
+                reports.add(Report.examined(unit.get("Id"), unit.get("Where"), "mount", "failed", List.of(problem)));
+            }
+        }
+        return reports;
+    }
+
+    static String stem(Path file) {
+        return file.getFileName().toString().replaceFirst("\\.[^.]*$", "");
+    }
+
+    static String extension(Path file) {
+        return file.getFileName().toString().replaceFirst("(?s)^.*\\.|^[^.]*$", "");
+    }
+}

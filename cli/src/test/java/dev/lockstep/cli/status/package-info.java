@@ -1,0 +1,5 @@
+/// Tests of the status of a host and of its alarm.
+@NullMarked
+package dev.lockstep.cli.status;
+
+import org.jspecify.annotations.NullMarked;
