@@ -15,7 +15,7 @@ interface Blocks {
     /// Returns the block size in bytes.
     int bytes();
 
-    /// Encrypts or decrypts whole blocks in place.
+    /// Encrypts or decrypts whole blocks in place, at most [SectorEngine#PIECE_BYTES].
     void apply(byte[] bytes, int offset, int length);
 
     /// Returns the cipher for an algorithm and key.
@@ -58,6 +58,8 @@ interface Blocks {
         } catch (GeneralSecurityException e) {
             throw new IllegalArgumentException("no key for AES: " + e.getMessage(), e);
         }
+        // The JDK allocates a copy of the input if it is also the output.
+        byte[] output = new byte[SectorEngine.PIECE_BYTES];
         return new Blocks() {
             @Override
             public int bytes() {
@@ -67,10 +69,11 @@ interface Blocks {
             @Override
             public void apply(byte[] bytes, int offset, int length) {
                 try {
-                    int done = cipher.update(bytes, offset, length, bytes, offset);
+                    int done = cipher.update(bytes, offset, length, output, 0);
                     if (done != length) {
                         throw new IllegalStateException("the cipher did not return all blocks");
                     }
+                    System.arraycopy(output, 0, bytes, offset, length);
                 } catch (ShortBufferException e) {
                     throw new IllegalStateException(e);
                 }

@@ -109,8 +109,8 @@ public final class DiskEncryption {
         if (!BlankCheck.isBlank(rest, /* needsProof= */ false)) {
             throw new BlockException(
                     Kind.DENIED,
-                    ("cannot encrypt %s: it has data, which is not converted in place. Serve it without --key-file,"
-                                    + " create a second disk with --key-file, and run `lockstep copy OLD_URI NEW_URI`")
+                    ("cannot encrypt %s: it has data, which is not converted in place. Create a new disk with"
+                                    + " --key-file, and copy the data with `lockstep img convert -n -O raw OLD_IMAGE NEW_URI`")
                             .formatted(name));
         }
         return true;

@@ -1,6 +1,7 @@
 package dev.lockstep.block.encryption;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.crypto.PasswordKey;
 import dev.lockstep.block.crypto.SectorCipher;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.luks.LuksLock;
@@ -16,10 +17,14 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.Arrays;
 import java.util.Base64;
+import java.util.HexFormat;
 import java.util.stream.Stream;
 
 /// The LUKS passphrase of a disk or of a repository's images, from a key file.
 public final class EncryptionKey {
+    /// The [#id] of every key that may have been typed. A hash would allow quick guesses at such a key.
+    public static final String PASSWORD_ID = "password";
+
     /// The time to derive a random key's slot key. Opening a chain takes this for each image.
     private static final Duration RANDOM_KEY_EFFORT = Duration.ofMillis(10);
 
@@ -82,6 +87,12 @@ public final class EncryptionKey {
     /// Returns the key slot for a new image.
     public LuksLock slot() {
         return new LuksLock(ByteBuffer.wrap(passphrase), random ? RANDOM_KEY_EFFORT : LuksLock.EFFORT_DEFAULT);
+    }
+
+    /// Returns a word that differs between random keys, and does not reveal them.
+    public String id() {
+        byte[] hash = PasswordKey.derive("sha256", passphrase, StandardCharsets.US_ASCII.encode("key ID"), 1, 4);
+        return random ? HexFormat.of().formatHex(hash) : PASSWORD_ID;
     }
 
     /// Returns the contents of a key file that holds this key.

@@ -20,6 +20,7 @@ import dev.lockstep.cluster.guest.GuestCalls;
 import dev.lockstep.cluster.guest.GuestStatus;
 import dev.lockstep.cluster.schedule.Target;
 import dev.lockstep.colo.PairTls;
+import dev.lockstep.colo.volume.ClientServer;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.switches.NamedImage;
 import dev.lockstep.image.switches.NamedImage.Use;
@@ -264,7 +265,8 @@ final class RestoreCommand extends RepositoryCommand.WithKey {
                 Restorer.restore(repository, disk, Path.of(target), format == null ? implied : format, force);
             } else {
                 try (RemoteDevice export = RemoteDevice.open(RemoteOptions.of(uri))) {
-                    Restorer.restore(repository, disk, export, force);
+                    Restorer.restoreToExport(
+                            repository, disk, export, force, uri.export().endsWith(ClientServer.ENCRYPTED));
                 }
             }
             NamedImage.check(target, Use.OVERWRITE);

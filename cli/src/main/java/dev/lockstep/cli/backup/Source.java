@@ -97,7 +97,7 @@ record Source(String node, long sizeBytes, List<Part> parts, boolean checksummed
                     node,
                     node.equals(PairNodes.LOCAL) ? "secondary-disk" : node,
                     disk.path("offsetBytes").asLong(),
-                    disk.path("sizeBytes").asLong(),
+                    disk.path("sizeBytes").asLong() + disk.path("headerBytes").asLong(),
                     List.of("the pair " + status.path("pairId").asString(pair)),
                     /* version= */ "",
                     BackingFiles.of(server, node, false, assumeUnchanged),

@@ -1,5 +1,7 @@
 package dev.lockstep.cli.colo;
 
+import dev.lockstep.block.encryption.EncryptionKey;
+import dev.lockstep.cli.common.KeyFileOption;
 import dev.lockstep.cli.common.MemberArgument;
 import dev.lockstep.cli.common.OptionFile;
 import dev.lockstep.cli.common.PairTlsOptions;
@@ -48,8 +50,8 @@ final class AttachCommand implements Callable<Integer> {
             required = true,
             paramLabel = "FILE",
             description =
-                    "The configuration file of any node, from which the volume's name, the addresses of the nodes and"
-                            + " the TLS options are read. If it has a peer line and listens on all addresses, give both nodes' files.")
+                    "The configuration file of any node, from which the volume's name, the addresses of the nodes,"
+                            + " the key file and the TLS options are read. If it has a peer line and listens on all addresses, give both nodes' files.")
     private List<String> configs = List.of();
 
     @Option(
@@ -87,6 +89,9 @@ final class AttachCommand implements Callable<Integer> {
     private PairTlsOptions tls = new PairTlsOptions();
 
     @Mixin
+    private KeyFileOption keyFile = new KeyFileOption();
+
+    @Mixin
     private MetricsOption metrics = new MetricsOption();
 
     @Mixin
@@ -103,6 +108,8 @@ final class AttachCommand implements Callable<Integer> {
             files.add(ServerConfig.read(Path.of(file)));
         }
         tls.fillFrom(files.getFirst());
+        keyFile.fillFrom(files.getFirst());
+        EncryptionKey key = keyFile.read(List.of());
         PairTls credentials = tls.tls();
         List<Peer> nodes = nodes(files, credentials);
         if (!clientTimeout.isPositive()) {
@@ -113,7 +120,12 @@ final class AttachCommand implements Callable<Integer> {
         socketAccess.check(export instanceof Address.Unix);
         return ServerProcess.run(spec.qualifiedName(), () -> {
             AttachedVolume volume = AttachedVolume.start(
-                    nodes, export.absolute(), monitor == null ? null : monitor.absolute(), credentials, clientTimeout);
+                    nodes,
+                    export.absolute(),
+                    monitor == null ? null : monitor.absolute(),
+                    credentials,
+                    key,
+                    clientTimeout);
             socketAccess.applyTo(List.of(export), volume::close);
             vhostUser.serve(volume::serve, socketAccess, volume::close);
             metrics.serve(volume::execute, volume::close);

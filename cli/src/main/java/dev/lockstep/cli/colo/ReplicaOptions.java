@@ -1,7 +1,9 @@
 package dev.lockstep.cli.colo;
 
+import dev.lockstep.block.encryption.EncryptionKey;
 import dev.lockstep.cli.common.Converters.Bytes;
 import dev.lockstep.cli.common.DiskArgument;
+import dev.lockstep.cli.common.KeyFileOption;
 import dev.lockstep.cli.common.Log;
 import dev.lockstep.cli.common.PairTlsOptions;
 import dev.lockstep.cli.common.UsageError;
@@ -182,6 +184,9 @@ final class ReplicaOptions {
     private PairTlsOptions tls = new PairTlsOptions();
 
     @Mixin
+    private KeyFileOption keyFile = new KeyFileOption();
+
+    @Mixin
     private MetricsOption metrics = new MetricsOption();
 
     @Mixin
@@ -215,8 +220,9 @@ final class ReplicaOptions {
     int run(String command, Consumer<NodeOptions.Builder> more, NodeArguments.Starter starter, Consumer<Side> started)
             throws IOException, InterruptedException {
         socketAccess.check(export instanceof Address.Unix);
+        EncryptionKey key = keyFile.read(Disks.files(disks));
         NodeOptions options = UsageError.checked(() -> {
-            NodeOptions.Builder builder = builder();
+            NodeOptions.Builder builder = builder().key(key);
             more.accept(builder);
             return builder.build();
         });

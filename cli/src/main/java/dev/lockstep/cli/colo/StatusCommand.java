@@ -299,11 +299,12 @@ final class StatusCommand implements Callable<Integer> {
     }
 
     private static String disk(JsonNode disk) {
-        return "%s, %d bytes of %s"
+        return "%s, %d bytes of %s%s"
                 .formatted(
                         disk.path("export").asString(),
                         disk.path("sizeBytes").asLong(),
-                        disk.path("file").asString());
+                        disk.path("file").asString(),
+                        disk.path("headerBytes").asLong() > 0 ? ", encrypted" : "");
     }
 
     private static String sentence(JsonNode status) {

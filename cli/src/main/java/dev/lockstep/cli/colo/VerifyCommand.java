@@ -146,7 +146,7 @@ final class VerifyCommand implements Callable<Integer> {
                     range.path("offset").asLong() - disk.path("offsetBytes").asLong();
             long from = Math.max(0, offset);
             long end = Math.min(
-                    disk.path("sizeBytes").asLong(),
+                    disk.path("sizeBytes").asLong() + disk.path("headerBytes").asLong(),
                     offset + range.path("length").asLong());
             if (from < end) {
                 String name = disks.size() > 1 ? disk.path("name").asString() + " " : "";

@@ -105,9 +105,13 @@ public record Disks(List<Disk> all) {
     /// Returns the file or block device that the fewest users may read; null if a disk is remote. A node's own files
     /// cover all disks, so they get its access rights. It blocks.
     public @Nullable Path mostPrivateFile() {
-        List<Path> files =
-                all.stream().flatMap(disk -> Stream.ofNullable(disk.file())).toList();
+        List<Path> files = files(all);
         return files.size() < all.size() ? null : Collections.min(files, Comparator.comparingInt(Disks::readers));
+    }
+
+    /// Returns the files and block devices of those disks that are local.
+    public static List<Path> files(List<Disk> disks) {
+        return disks.stream().flatMap(disk -> Stream.ofNullable(disk.file())).toList();
     }
 
     /// Returns 0 if only its owner may read a file, 1 if its group may too, and 2 if every user may.

@@ -162,10 +162,12 @@ public record Status(
     ///
     /// @param name the name of its export
     /// @param file the image
+    /// @param sizeBytes the size that the guest sees
     /// @param export the URI at which the guest connects
     /// @param offsetBytes where it begins in the concatenation of all disks, to which the offsets of
     ///     `colo-verify` refer
-    public record Disk(String name, String file, long sizeBytes, String export, long offsetBytes) {}
+    /// @param headerBytes the size of the LUKS header that precedes the guest's data; 0 if it is not encrypted
+    public record Disk(String name, String file, long sizeBytes, String export, long offsetBytes, long headerBytes) {}
 
     /// When a primary counts its peer as lost, and what happens to writes then.
     ///

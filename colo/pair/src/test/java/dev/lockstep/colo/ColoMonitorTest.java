@@ -83,7 +83,7 @@ class ColoMonitorTest {
                         + "\"listen\":\"nbd://127.0.0.1:3/vm1\",\"monitor\":\"127.0.0.1:4\","
                         + "\"bufferUse\":{\"bytes\":30,\"limitBytes\":100},\"advice\":\"wait\","
                         + "\"disks\":[{\"name\":\"vm1\",\"file\":\"d.raw\",\"sizeBytes\":4096,"
-                        + "\"export\":\"nbd://127.0.0.1:2/vm1\",\"offsetBytes\":0}],"
+                        + "\"export\":\"nbd://127.0.0.1:2/vm1\",\"offsetBytes\":0,\"headerBytes\":0}],"
                         + "\"policy\":{\"writes\":\"stop\",\"silentMs\":1,\"unansweredMs\":2,\"arbitrated\":false},"
                         + "\"mode\":\"colo\",\"disk\":\"up-to-date\",\"connection\":\"connected\",\"arbiter\":null,"
                         + "\"outOfSyncBytes\":null,\"canServe\":null,\"pairId\":\"cd\","
@@ -230,7 +230,7 @@ class ColoMonitorTest {
                     null,
                     error,
                     "wait",
-                    List.of(new Status.Disk("vm1", "d.raw", 4096, "nbd://127.0.0.1:2/vm1", 0)),
+                    List.of(new Status.Disk("vm1", "d.raw", 4096, "nbd://127.0.0.1:2/vm1", 0, 0)),
                     "nbd://127.0.0.1:3/vm1",
                     "127.0.0.1:4",
                     new Status.Policy("stop", 1, 2, false),

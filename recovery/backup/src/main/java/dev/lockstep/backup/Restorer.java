@@ -15,6 +15,7 @@ import dev.lockstep.block.file.ExclusiveDevices;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.luks.ThinMark;
 import dev.lockstep.block.open.BlankCheck;
 import dev.lockstep.block.qcow2.Qcow2Device;
 import dev.lockstep.block.qcow2.Qcow2Options;
@@ -99,12 +100,44 @@ public final class Restorer {
         restore(repository, disk, device, overwrite, _ -> {});
     }
 
+    /// Restores a disk to an export, unless the export's clients would get cipher text or lose their encryption.
+    ///
+    /// @param takesCipherText whether the export lies below the encryption of a pair, a quorum or a volume
+    public static void restoreToExport(
+            Repository repository, Manifest.Disk disk, BlockDevice export, boolean overwrite, boolean takesCipherText)
+            throws IOException, InterruptedException {
+        restore(repository, disk, export, overwrite, _ -> {}, chain -> {
+            if (ThinMark.isOn(chain) != takesCipherText) {
+                throw new IOException(
+                        "cannot restore %s to %s: %s"
+                                .formatted(
+                                        disk.name(),
+                                        export.description(),
+                                        takesCipherText
+                                                ? "the backup is not of an encrypted disk. Remove /encrypted from the export's name"
+                                                : "the backup holds cipher text. Restore it to a file, or to the export NAME/encrypted of a disk with the same key"));
+            }
+        });
+    }
+
     /// Compares the backup's checksums, and writes it durably to the start of an open disk, such as an NBD export.
     ///
     /// @param overwrite if false, the range to be written must read as zeroes. If true, equal blocks are skipped
     /// @param progress receives each second how many bytes of data are copied, unless `overwrite` is true
     public static void restore(
             Repository repository, Manifest.Disk disk, BlockDevice device, boolean overwrite, LongConsumer progress)
+            throws IOException, InterruptedException {
+        restore(repository, disk, device, overwrite, progress, _ -> {});
+    }
+
+    /// @param check may reject the backup before anything is written
+    private static void restore(
+            Repository repository,
+            Manifest.Disk disk,
+            BlockDevice device,
+            boolean overwrite,
+            LongConsumer progress,
+            Transfer check)
             throws IOException, InterruptedException {
         String failed = "cannot restore %s to %s: ".formatted(disk.name(), device.description());
         if (device.capabilities().readOnly()) {
@@ -119,6 +152,7 @@ public final class Restorer {
         repository.expectWrites(null, disk.sizeBytes());
         AtomicBoolean wasEmpty = new AtomicBoolean();
         Transfer transfer = chain -> {
+            check.from(chain);
             new BlankCheck(overwrite, "--force").requireZeroes(target, device.description(), 0, disk.sizeBytes());
             Gate source = Gate.readOnly(RawDevice.window(chain, 0, disk.sizeBytes()));
             if (overwrite) {

@@ -3,6 +3,7 @@ package dev.lockstep.colo.link;
 import dev.lockstep.block.text.ShellWords;
 import dev.lockstep.colo.machine.DiskContent;
 import dev.lockstep.colo.machine.Message;
+import dev.lockstep.colo.protocol.KeyTag;
 import dev.lockstep.colo.protocol.LinkProtocol;
 import dev.lockstep.qmp.ErrorClass;
 import dev.lockstep.qmp.Json;
@@ -95,6 +96,11 @@ final class PeerLink implements AutoCloseable {
         JsonNode value = execute(LinkProtocol.encode(query));
         LinkProtocol.Common ours = host.common(peer.target().export());
         LinkProtocol.Common theirs = LinkProtocol.common(value);
+        KeyTag key = KeyTag.in(ours.name());
+        if (!key.equals(KeyTag.in(theirs.name()))) {
+            throw new QmpException(
+                    "the node at %s %s".formatted(peer.monitor(), key.describeOther(KeyTag.in(theirs.name()))));
+        }
         if (!theirs.names().equals(ours.names())) {
             throw new QmpException(
                     ("the secondary at %s belongs to the pair '%s', not to '%s'; both nodes need the same"
@@ -257,9 +263,12 @@ final class PeerLink implements AutoCloseable {
 
     /// Returns the size of a disk of the peer, after asking it for at least `bytes`.
     long diskSize(String disk, long bytes) throws IOException, InterruptedException {
-        return execute(LinkProtocol.encode(new Message.Grow(disk, bytes)))
-                .path("size")
-                .asLong();
+        // The command is also the operator's, so it counts the client's bytes.
+        int header = KeyTag.in(host.common(peer.target().export()).name()).headerBytes();
+        return header
+                + execute(LinkProtocol.encode(new Message.Grow(disk, bytes - header)))
+                        .path("size")
+                        .asLong();
     }
 
     /// Runs a command on the peer's monitor.

@@ -493,7 +493,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
 
     @Override
     public LinkProtocol.Common common(String name) {
-        return nodes.common(name);
+        return nodes.common(options.keyTag.appendTo(name));
     }
 
     @Override

@@ -101,7 +101,9 @@ final class NodeExports implements HostVolume.Replica {
         this.actor = actor;
         target = new TargetExports(options.name);
         protocol = new VolumeProtocol(
-                options.name, () -> primary, () -> actor.get().node().membership());
+                options.keyTag.appendTo(options.name),
+                () -> primary,
+                () -> actor.get().node().membership());
         hosted = hosting != null;
         if (hosting != null) {
             shared = hosting.volume();
@@ -125,6 +127,7 @@ final class NodeExports implements HostVolume.Replica {
         forwarder = shared == null ? null : shared.forwarder();
         if (shared != null) {
             monitor.register(protocol.commands());
+            Optional.ofNullable(options.key).ifPresent(shared::encrypt);
         }
         if (peers != null) {
             peers.add(options.name, new Listened());

@@ -101,6 +101,9 @@ final class NodeOptionRules {
 
     static void checkCombinations(NodeOptions options, NodeOptions.Builder given) {
         Mode mode = options.settings.mode().mode();
+        check(
+                options.key == null || (options.settings.negotiates() && mode != Mode.COLO),
+                "--key-file needs `lockstep colo node` in sync or checkpoint mode; elsewhere, replicate a LUKS image with -f raw, and let the client decrypt it");
         check(options.ioTimeout.isPositive(), "--io-timeout must be greater than zero");
         check(options.resyncRate >= 0, "--resync-rate must not be negative");
         check(options.verifyEvery == null || options.verifyEvery.isPositive(), "--verify-every must be positive");

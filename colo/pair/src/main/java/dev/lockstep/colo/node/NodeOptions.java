@@ -3,6 +3,7 @@ package dev.lockstep.colo.node;
 import static dev.lockstep.colo.node.NodeOptionRules.required;
 
 import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.encryption.EncryptionKey;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.journal.SpaceGuard;
 import dev.lockstep.block.overlay.BufferStore;
@@ -23,6 +24,7 @@ import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.Settings;
 import dev.lockstep.colo.machine.SyncMode;
 import dev.lockstep.colo.machine.Timing;
+import dev.lockstep.colo.protocol.KeyTag;
 import dev.lockstep.colo.secondary.SecondaryExecutor;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
@@ -76,6 +78,8 @@ public final class NodeOptions {
     final Duration fenceDelay;
     final @Nullable Path keepDiverged;
     final PairTls tls;
+    final @Nullable EncryptionKey key;
+    final KeyTag keyTag;
     final Duration ioTimeout;
     final long resyncRate;
     final Duration clearInterval;
@@ -97,6 +101,8 @@ public final class NodeOptions {
         monitor = required(given.monitor, "--monitor");
         listen = role.equals(Optional.of(Role.PRIMARY)) ? null : required(given.listen, "--listen");
         tls = given.tls;
+        key = given.key;
+        keyTag = KeyTag.of(key);
         peer = role.equals(Optional.of(Role.SECONDARY)) || given.members.self().isPresent()
                 ? null
                 : new Peer(required(given.peerTarget, "--peer"), required(given.peerMonitor, "--peer-monitor"), tls);
@@ -200,6 +206,7 @@ public final class NodeOptions {
         private @Nullable NbdUri peerTarget;
         private @Nullable Address peerMonitor;
         private @Nullable Path state;
+        private @Nullable EncryptionKey key;
 
         @Nullable
         Buffers buffers;
@@ -386,6 +393,12 @@ public final class NodeOptions {
         /// Sets a directory for the writes that only this disk has, before a resync overwrites them.
         public Builder keepDiverged(@Nullable Path keepDiverged) {
             this.keepDiverged = keepDiverged;
+            return this;
+        }
+
+        /// Sets the key that encrypts the disks; null for none.
+        public Builder key(@Nullable EncryptionKey key) {
+            this.key = key;
             return this;
         }
 

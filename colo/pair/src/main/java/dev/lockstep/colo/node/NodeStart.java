@@ -1,11 +1,17 @@
 package dev.lockstep.colo.node;
 
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Urls;
+import dev.lockstep.block.encryption.DiskEncryption;
+import dev.lockstep.block.encryption.EncryptionKey;
 import dev.lockstep.colo.actor.Actor;
 import dev.lockstep.colo.actor.PeerProbe;
 import dev.lockstep.colo.arbiter.Fence;
+import dev.lockstep.colo.disk.PairNodes;
 import dev.lockstep.colo.integrity.NodeChecksums;
 import dev.lockstep.colo.link.Peer;
 import dev.lockstep.colo.machine.DiskContent;
+import dev.lockstep.colo.machine.DiskIdentity;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.StartDecision;
@@ -32,6 +38,29 @@ final class NodeStart {
         return options.role.equals(Optional.of(Role.SECONDARY))
                 ? new Fence(command)
                 : new Fence(command, options.fenceDelay, new PeerProbe(primary));
+    }
+
+    /// Fails if a disk needs another key than the node's, or none, and otherwise records that key.
+    ///
+    /// The state file outranks a disk's content, so that neither a damaged header nor a guest that has written one
+    /// keeps a node from starting.
+    static void checkKey(NodeOptions options, PairNodes nodes, StateFile stateFile) throws BlockException {
+        String id = options.keyTag.id();
+        boolean isRecorded = stateFile.keyId().equals(id)
+                && !id.equals(EncryptionKey.PASSWORD_ID)
+                && stateFile.diskIdentity() != DiskIdentity.CHANGED;
+        for (PairNodes.Part part : nodes.parts()) {
+            if (isRecorded && !stateFile.isForeign(part.disk())) {
+                continue;
+            }
+            String image = Urls.redact(part.disk().image());
+            if (options.key == null) {
+                DiskEncryption.requirePlain(part.edge(), image);
+            } else {
+                new DiskEncryption(image, options.key).check(part.edge());
+            }
+        }
+        stateFile.setKeyId(id);
     }
 
     /// Decides how the node starts.

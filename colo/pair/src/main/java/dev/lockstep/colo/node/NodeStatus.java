@@ -82,9 +82,10 @@ record NodeStatus(NodeOptions options, NodeExecutor executor, PairNodes nodes) {
                 .mapToObj(i -> new Status.Disk(
                         uris.get(i).export(),
                         Urls.redact(parts.get(i).disk().image()),
-                        parts.get(i).edge().size(),
+                        parts.get(i).edge().size() - options.keyTag.headerBytes(),
                         uris.get(i).format(),
-                        parts.get(i).offset()))
+                        parts.get(i).offset(),
+                        options.keyTag.headerBytes()))
                 .toList();
     }
 

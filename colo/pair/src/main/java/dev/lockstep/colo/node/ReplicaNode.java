@@ -97,6 +97,7 @@ public final class ReplicaNode implements Side, MemberNode {
             }
         });
         if (hosting == null) {
+            NodeStart.checkKey(options, nodes, stateFile);
             StateFile.markImages(options.state, options.disks);
         }
         stateFile.maintainSizes(nodes.surplus::sizes);
@@ -358,7 +359,8 @@ public final class ReplicaNode implements Side, MemberNode {
 
     @Override
     public long grow(String disk, long bytes) throws IOException, InterruptedException {
-        return new NodeResize(options, executor, nodes).grow(disk, bytes, this::awaitRunningPair);
+        int header = options.keyTag.headerBytes();
+        return new NodeResize(options, executor, nodes).grow(disk, bytes + header, this::awaitRunningPair) - header;
     }
 
     /// Gives a node that is the primary, or was when it stopped, the time to join its peer.

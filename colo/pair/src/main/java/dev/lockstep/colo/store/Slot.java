@@ -41,11 +41,12 @@ import java.util.stream.Collectors;
 ///     bitmap 5
 ///     sizes vda:1073741824 vdb:16777216
 ///     storage 01234567 76543210
+///     key 0123abcd
 ///     crc32c 89abcdef
 ///
 /// Exactly these lines, in this order, each ended by a newline. `owner` is absent until a client has written through
 /// the volume, and older releases ignore it. `member` and `membership` are absent in a pair. Older releases also omit
-/// and ignore `stamp`, `node`, `checksums`, `snapshots`, `lease-ns`, `bitmap`, `sizes` and `storage`.
+/// and ignore `stamp`, `node`, `checksums`, `snapshots`, `lease-ns`, `bitmap`, `sizes`, `storage` and `key`.
 ///
 /// The checksum covers every byte before its own line. In its file empty
 /// lines follow, up to [#BYTES], so that a slot keeps its size. Only very long names of members take it to
@@ -58,6 +59,7 @@ import java.util.stream.Collectors;
 /// @param sizes the size in bytes of each disk whose image does not show it, by the disk's name
 /// @param storage the [DiskMarks#digests] of the disks that a record has last described. They show which storage the
 ///     node may overwrite when its lock file is lost or damaged, or describes no disk
+/// @param keyId the ID of the key that encrypts the disks; empty if there is none
 public record Slot(
         long sequence,
         DurableRecord record,
@@ -70,7 +72,8 @@ public record Slot(
         long leaseNanos,
         long bitmapLabel,
         Map<String, Long> sizes,
-        List<String> storage) {
+        List<String> storage,
+        String keyId) {
     private static final String MAGIC = "lockstep-state 1";
     private static final String CHECKSUM = "crc32c ";
     private static final Pattern SIZE = Pattern.compile("(\\S*):(\\d+)");
@@ -96,7 +99,8 @@ public record Slot(
                 leaseNanos,
                 bitmapLabel,
                 sizes,
-                storage);
+                storage,
+                keyId);
     }
 
     byte[] encode() {
@@ -143,6 +147,9 @@ public record Slot(
         }
         if (!storage.isEmpty()) {
             line(text, "storage", String.join(" ", storage));
+        }
+        if (!keyId.isEmpty()) {
+            line(text, "key", keyId);
         }
         String body = text.toString();
         return (body + CHECKSUM + checksum(body) + "\n").getBytes(StandardCharsets.US_ASCII);
@@ -219,7 +226,8 @@ public record Slot(
                 SIZE.matcher(fields.getOrDefault("sizes", ""))
                         .results()
                         .collect(Collectors.toMap(it -> it.group(1), it -> Long.valueOf(it.group(2)), Math::max)),
-                fields.containsKey("storage") ? List.of(fields.get("storage").split(" ")) : List.of());
+                fields.containsKey("storage") ? List.of(fields.get("storage").split(" ")) : List.of(),
+                fields.getOrDefault("key", ""));
     }
 
     private static Ownership parseOwner(String text) {

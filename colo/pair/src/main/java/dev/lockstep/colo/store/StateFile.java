@@ -46,6 +46,7 @@ public final class StateFile implements AutoCloseable {
     private Optional<Slot> last;
 
     private long bitmapLabel;
+    private String keyId;
     private final Nonce nodeId;
     private final DiskMarks foundMarks;
 
@@ -74,6 +75,7 @@ public final class StateFile implements AutoCloseable {
         this.identity = identity;
         this.last = newest;
         this.bitmapLabel = newest.map(Slot::bitmapLabel).orElse(0L);
+        this.keyId = newest.map(Slot::keyId).orElse("");
         this.foundChecksums = newest.flatMap(Slot::checksums);
         long foundList = newest.map(Slot::snapshotList).orElse(0L);
         this.snapshotList = () -> foundList;
@@ -216,6 +218,16 @@ public final class StateFile implements AutoCloseable {
     /// Records the bitmap's durable label with every further store.
     public void setBitmapLabel(long label) {
         bitmapLabel = label;
+    }
+
+    /// Returns the ID of the key with which the node has run; empty if its disks are not encrypted.
+    public String keyId() {
+        return keyId;
+    }
+
+    /// Records the ID of the node's key with every further store.
+    public void setKeyId(String id) {
+        keyId = id;
     }
 
     /// Reads the lineage of a complete disk from a state file, which may be in use; empty if it cannot be read.
@@ -413,7 +425,8 @@ public final class StateFile implements AutoCloseable {
                         nextLeaseNanos,
                         bitmapLabel,
                         sizes,
-                        storage);
+                        storage,
+                        keyId);
                 SlotFiles.write(path, slot(path, (int) (sequence() % SlotFiles.COUNT)), slot.padded());
                 last = Optional.of(slot);
             }

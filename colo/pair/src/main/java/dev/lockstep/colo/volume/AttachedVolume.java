@@ -1,6 +1,7 @@
 package dev.lockstep.colo.volume;
 
 import dev.lockstep.block.Shutdown;
+import dev.lockstep.block.encryption.EncryptionKey;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.colo.link.Peer;
 import dev.lockstep.colo.link.VolumeIdentity;
@@ -14,6 +15,7 @@ import java.time.Duration;
 import java.time.InstantSource;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import java.util.concurrent.CountDownLatch;
 import java.util.function.UnaryOperator;
 import org.jspecify.annotations.Nullable;
@@ -26,6 +28,9 @@ public final class AttachedVolume implements AutoCloseable {
     public static final Duration NO_TIMEOUT = Duration.ofNanos(Long.MAX_VALUE);
 
     private static final Duration START_TIMEOUT = Duration.ofMinutes(2);
+
+    /// How long the start waits for a primary before a node with another key ends it.
+    private static final Duration KEY_CHECK_INTERVAL = Duration.ofSeconds(1);
 
     private final HostVolume volume;
 
@@ -48,12 +53,18 @@ public final class AttachedVolume implements AutoCloseable {
     ///
     /// @param nodes both nodes of a pair, or at least one member of a volume, which reports the others
     /// @param monitor where a QMP monitor listens; null for none
+    /// @param key null if the volume is not encrypted
     /// @param clientTimeout how long requests, and this start, wait for a primary
     /// @throws IOException if no node serves the volume in time, or the address cannot be used
     public static AttachedVolume start(
-            List<Peer> nodes, Address export, @Nullable Address monitor, PairTls tls, Duration clientTimeout)
+            List<Peer> nodes,
+            Address export,
+            @Nullable Address monitor,
+            PairTls tls,
+            @Nullable EncryptionKey key,
+            Duration clientTimeout)
             throws IOException, InterruptedException {
-        return start(nodes, export, monitor, tls, clientTimeout, UnaryOperator.identity());
+        return start(nodes, export, monitor, tls, key, clientTimeout, UnaryOperator.identity());
     }
 
     /// Starts a volume with a [Forwarder#routing].
@@ -62,12 +73,14 @@ public final class AttachedVolume implements AutoCloseable {
             Address export,
             @Nullable Address monitor,
             PairTls tls,
+            @Nullable EncryptionKey key,
             Duration clientTimeout,
             UnaryOperator<Peer> routing)
             throws IOException, InterruptedException {
         tls.check();
         AttachedVolume attached = new AttachedVolume(nodes.getFirst().target().export(), export, tls, clientTimeout);
         attached.volume.forwarder().routing = routing;
+        Optional.ofNullable(key).ifPresent(attached.volume::encrypt);
         try {
             if (monitor != null) {
                 Address _ = attached.monitor.listen(monitor, tls.server(monitor));
@@ -83,10 +96,18 @@ public final class AttachedVolume implements AutoCloseable {
     private void listen(List<Peer> nodes, Duration timeout) throws IOException, InterruptedException {
         volume.forward();
         volume.forwarder().addCandidates(nodes);
-        if (!volume.awaitServing(timeout)) {
-            throw new IOException(
-                    "cannot attach the volume: waited %d s for %s; start both nodes with `lockstep colo node` in sync or checkpoint mode"
-                            .formatted(timeout.toSeconds(), volume.forwarder().waitingFor()));
+        long begin = System.nanoTime();
+        while (!volume.awaitServing(KEY_CHECK_INTERVAL)) {
+            if (volume.forwarder().hasFoundOtherKey()) {
+                throw new IOException("cannot attach the volume: it needs "
+                        + volume.forwarder().waitingFor());
+            }
+            if (System.nanoTime() - begin > timeout.toNanos()) {
+                throw new IOException(
+                        "cannot attach the volume: waited %d s for %s; start both nodes with `lockstep colo node` in sync or checkpoint mode"
+                                .formatted(
+                                        timeout.toSeconds(), volume.forwarder().waitingFor()));
+            }
         }
         volume.clients().listen();
     }

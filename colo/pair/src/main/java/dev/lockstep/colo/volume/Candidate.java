@@ -3,6 +3,7 @@ package dev.lockstep.colo.volume;
 import dev.lockstep.colo.link.HostLink;
 import dev.lockstep.colo.link.Peer;
 import dev.lockstep.colo.machine.Timing;
+import dev.lockstep.colo.protocol.KeyTag;
 import dev.lockstep.qmp.ErrorClass;
 import dev.lockstep.qmp.QmpClient;
 import dev.lockstep.qmp.QmpException;
@@ -48,6 +49,9 @@ final class Candidate implements HostLink.Listener {
 
     private volatile String condition = "has not answered yet";
     private volatile boolean unsupported;
+
+    /// Whether the node's last reply has named this volume with another key.
+    volatile boolean hasOtherKey;
 
     /// Whether the last poll has found no node that answers it. The start of a replica counts as a change.
     private volatile boolean lacksCommand;
@@ -127,10 +131,14 @@ final class Candidate implements HostLink.Listener {
         unsupported = false;
         lacksCommand = false;
         String name = reply.path("pair").asString();
-        if (!name.equals(peer.target().export())) {
-            condition = "belongs to the pair '%s'".formatted(name);
+        KeyTag tag = KeyTag.in(name);
+        boolean isSameVolume = name.equals(tag.appendTo(peer.target().export()));
+        if (!isSameVolume || !tag.equals(forwarder.keyTag)) {
+            condition = isSameVolume ? forwarder.keyTag.describeOther(tag) : "belongs to the pair '%s'".formatted(name);
+            hasOtherKey = isSameVolume;
             return Optional.empty();
         }
+        hasOtherKey = false;
         Optional<VolumeProtocol.Offer> offer = VolumeProtocol.decodeOffer(reply);
         condition = offer.isEmpty() ? "is not serving" : "has an outdated disk";
         if (onHostLink == null && !peer.volumeId().isEmpty()) {

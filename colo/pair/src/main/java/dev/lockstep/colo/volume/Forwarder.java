@@ -4,6 +4,7 @@ import dev.lockstep.colo.PairTls;
 import dev.lockstep.colo.link.Peer;
 import dev.lockstep.colo.link.VolumeIdentity;
 import dev.lockstep.colo.machine.Member;
+import dev.lockstep.colo.protocol.KeyTag;
 import dev.lockstep.nbd.Address;
 import java.util.List;
 import java.util.Optional;
@@ -43,6 +44,9 @@ public final class Forwarder implements AutoCloseable {
     private volatile @Nullable RemoteRoute route;
     private volatile boolean enabled;
     private volatile boolean closed;
+
+    /// The key that a primary must have.
+    volatile KeyTag keyTag = KeyTag.NONE;
 
     /// Maps a member's published addresses to those at which this host reaches it. Tests put a lossy link there.
     volatile UnaryOperator<Peer> routing = UnaryOperator.identity();
@@ -171,6 +175,11 @@ public final class Forwarder implements AutoCloseable {
         return route != null
                 ? null
                 : candidates.stream().map(Candidate::describe).collect(Collectors.joining("; ", "a primary (", ")"));
+    }
+
+    /// Whether a node has replied with another key than this host's.
+    boolean hasFoundOtherKey() {
+        return candidates.stream().anyMatch(it -> it.hasOtherKey);
     }
 
     boolean needsRoute() {

@@ -5,11 +5,14 @@ import static dev.lockstep.block.Units.SECTOR_BYTES;
 import dev.lockstep.block.Attempts;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Shutdown;
+import dev.lockstep.block.encryption.DiskEncryption;
+import dev.lockstep.block.encryption.EncryptionKey;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.colo.Status;
 import dev.lockstep.colo.link.VolumeIdentity;
 import dev.lockstep.colo.machine.Identity;
 import dev.lockstep.colo.machine.Nonce;
+import dev.lockstep.colo.protocol.KeyTag;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.export.vhost.DeviceOptions;
 import dev.lockstep.export.vhost.VhostUserServer;
@@ -24,6 +27,7 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
@@ -152,6 +156,14 @@ public final class HostVolume implements ServedVolume {
     @Override
     public void setLayer(ClientLayer layer) {
         clients.setLayer(layer);
+    }
+
+    /// Encrypts the clients' data, and forwards it only to a primary with the same key. It precedes the first route.
+    public void encrypt(EncryptionKey key) {
+        Map<String, DiskEncryption> disks = new ConcurrentHashMap<>();
+        setLayer((disk, stored) ->
+                disks.computeIfAbsent(disk, _ -> new DiskEncryption(disk, key)).layer(stored));
+        forwarder.keyTag = KeyTag.of(key);
     }
 
     @Override

@@ -269,8 +269,8 @@ class ReplicaNodeTest {
     @ValueSource(booleans = {false, true})
     void the_stop_of_a_forwarding_host_flushes_its_writes(boolean isSecondary) throws Exception {
         startPair(it -> it);
-        AttachedVolume attached =
-                AttachedVolume.start(List.of(peer("a"), peer("b")), socket("c", "guest"), null, PairTls.NONE, TIMEOUT);
+        AttachedVolume attached = AttachedVolume.start(
+                List.of(peer("a"), peer("b")), socket("c", "guest"), null, PairTls.NONE, null, TIMEOUT);
         try (attached;
                 RemoteDevice client = isSecondary
                         ? open("b")
@@ -288,7 +288,7 @@ class ReplicaNodeTest {
     void a_third_host_follows_the_primary() throws Exception {
         startPair(it -> it);
         try (AttachedVolume attached = AttachedVolume.start(
-                        List.of(peer("a"), peer("b")), socket("c", "guest"), null, PairTls.NONE, TIMEOUT);
+                        List.of(peer("a"), peer("b")), socket("c", "guest"), null, PairTls.NONE, null, TIMEOUT);
                 VerifyingClient client = new VerifyingClient(attached.exports().getFirst())) {
             switchOver("a", "b");
             client.awaitProgress();

@@ -107,7 +107,8 @@ class StateFileTest {
                 Long.MAX_VALUE,
                 0,
                 Map.of("", 1L << 40),
-                List.of());
+                List.of(),
+                "0123abcd");
         assertEquals(slotBytes, slot.padded().length);
         assertEquals(Optional.of(slot), Slot.decode(slot.padded()));
     }

@@ -90,6 +90,7 @@ final class Cluster implements AutoCloseable {
                     socket(host, "guest"),
                     null,
                     PairTls.NONE,
+                    null,
                     TIMEOUT,
                     member -> Objects.requireNonNull(relays.get(member.monitor()))));
         }

@@ -114,7 +114,7 @@ final class ReplicaCommands implements MemberNode {
                 null,
                 node.error().orElse(fault),
                 node.advice().map(Advice::text).orElse(null),
-                List.of(new Status.Disk(volume.name, image.toString(), replica.stored.size, volume.name, 0)),
+                List.of(new Status.Disk(volume.name, image.toString(), replica.stored.size, volume.name, 0, 0)),
                 replica.host.config.listen().toString(),
                 replica.host.config.monitor().toString(),
                 Status.Policy.of(node),

@@ -173,7 +173,8 @@ final class StoredReplica {
                     0,
                     0,
                     Map.of(),
-                    List.of());
+                    List.of(),
+                    "");
             Files.write(
                     StateFile.slot(stateFile, 0), slot.padded(), StandardOpenOption.CREATE, StandardOpenOption.WRITE);
         }
