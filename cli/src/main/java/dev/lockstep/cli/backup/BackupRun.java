@@ -304,7 +304,7 @@ final class BackupRun {
                     file,
                     peerCovered ? List.of(bitmap(part), peerBitmap(part)) : List.of(bitmap(part)),
                     previous == null ? file : previous.history(),
-                    part.identities().getFirst(),
+                    part.source(),
                     lost.getOrDefault(part, List.of()),
                     repository.hasKey() && encryptedParts.contains(part)));
         }

@@ -27,18 +27,14 @@ final class Histories {
         claim(parts, (part, head) -> hasName(part, head) && part.bitmapOf(head) != null);
         // In format 1, all disks of a backup have bitmaps of the same name.
         claim(parts, (part, head) -> !head.isFormat1() && part.bitmapOf(head) != null);
-        claim(
-                parts,
-                (part, head) -> hasName(part, head)
-                        && (sameDisk || part.identities().stream().anyMatch(it -> it.equals(head.source()))));
+        claim(parts, (part, head) -> hasName(part, head) && (sameDisk || part.isSource(String.valueOf(head.source()))));
         for (Map.Entry<Source.Part, Manifest.Disk> guess :
                 claim(parts, Histories::hasName).entrySet()) {
             Manifest.Disk head = guess.getValue();
             if (!head.isFormat1()) {
                 throw new IOException(
                         "cannot back up '%s': it is %s, but the backups of that name are of %s. Use another repository, or pass --same-disk if the disk was moved or replaced"
-                                .formatted(
-                                        head.name(), guess.getKey().identities().getFirst(), head.source()));
+                                .formatted(head.name(), guess.getKey().source(), head.source()));
             }
             unconfirmed.add(head);
         }

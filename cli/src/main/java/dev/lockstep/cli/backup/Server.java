@@ -2,17 +2,33 @@ package dev.lockstep.cli.backup;
 
 import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.Json;
+import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
+import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.HashSet;
 import java.util.LinkedHashMap;
+import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import org.jspecify.annotations.Nullable;
 import tools.jackson.databind.JsonNode;
 import tools.jackson.databind.node.ObjectNode;
 
 /// The monitor of the server whose disks are backed up.
 interface Server extends AutoCloseable {
+    /// An edge of the graph, with the names of its nodes.
+    record Edge(String parent, String role, String child) {
+        /// Returns a node's child in a role, or null.
+        static @Nullable String child(List<Edge> edges, String parent, String role) {
+            return edges.stream()
+                    .filter(it -> it.parent.equals(parent) && it.role.equals(role))
+                    .map(Edge::child)
+                    .findFirst()
+                    .orElse(null);
+        }
+    }
+
     /// Returns the monitor's address.
     Address address();
 
@@ -29,6 +45,15 @@ interface Server extends AutoCloseable {
 
     default JsonNode query(String command) throws IOException, InterruptedException {
         return execute(command, Json.object());
+    }
+
+    /// Runs a query that returns a list, which is empty if the server lacks the command, as QEMU may.
+    default JsonNode queryIfKnown(String command) throws IOException, InterruptedException {
+        try {
+            return query(command);
+        } catch (QmpException _) {
+            return Json.array();
+        }
     }
 
     /// Returns `query-named-block-nodes` by node name.
@@ -52,6 +77,20 @@ interface Server extends AutoCloseable {
         if (found.isEmpty()) {
             return found;
         }
+        List<Edge> edges = edges();
+        for (boolean hasGrown = true; hasGrown; ) {
+            hasGrown = false;
+            for (Edge edge : edges) {
+                if (!edge.role.equals("target") && found.contains(edge.child)) {
+                    hasGrown |= found.add(edge.parent);
+                }
+            }
+        }
+        return found;
+    }
+
+    /// Returns the edges between the server's nodes.
+    default List<Edge> edges() throws IOException, InterruptedException {
         JsonNode graph = query("x-debug-query-block-graph");
         Map<JsonNode, String> names = new HashMap<>();
         for (JsonNode node : graph.path("nodes")) {
@@ -59,17 +98,15 @@ interface Server extends AutoCloseable {
                 names.put(node.path("id"), node.path("name").asString());
             }
         }
-        for (boolean hasGrown = true; hasGrown; ) {
-            hasGrown = false;
-            for (JsonNode edge : graph.path("edges")) {
-                String parent = names.get(edge.path("parent"));
-                boolean isCopy = edge.path("name").asString().equals("target");
-                if (parent != null && !isCopy && found.contains(names.get(edge.path("child")))) {
-                    hasGrown |= found.add(parent);
-                }
+        List<Edge> edges = new ArrayList<>();
+        for (JsonNode edge : graph.path("edges")) {
+            String parent = names.get(edge.path("parent"));
+            String child = names.get(edge.path("child"));
+            if (parent != null && child != null) {
+                edges.add(new Edge(parent, edge.path("name").asString(), child));
             }
         }
-        return found;
+        return edges;
     }
 
     /// Returns whether the server's schema lists an argument of a command.

@@ -6,7 +6,6 @@ import dev.lockstep.block.file.FileVersion;
 import dev.lockstep.colo.disk.PairNodes;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.Json;
-import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
@@ -28,12 +27,16 @@ import tools.jackson.databind.JsonNode;
 /// @param parts the disks in it, by ascending offset
 /// @param checksummed whether the server recognizes lost blocks, and can copy the rest
 record Source(String node, long sizeBytes, List<Part> parts, boolean checksummed) {
+    /// Precedes the UUID in a [Part#source].
+    private static final String QUORUM = ", the quorum ";
+
     /// A disk within a source.
     ///
     /// @param node the node that has the disk's dirty bitmaps
     /// @param peerNode the name of that node on the secondary of a pair
     /// @param identities distinguish it from other disks of its name: the pair's ID, or the location of the image
     ///     and of the one that the server's start command names
+    /// @param quorum the quorum that stores it, or null
     /// @param version the suffix of its bitmaps' names, which changes whenever another program may have changed a
     ///     read-only disk; empty for a writable one
     /// @param bitmaps the node's dirty bitmaps by name, as the server reports them
@@ -44,9 +47,26 @@ record Source(String node, long sizeBytes, List<Part> parts, boolean checksummed
             long offset,
             long sizeBytes,
             List<String> identities,
+            @Nullable QuorumBelow quorum,
             String version,
             BackingFiles backing,
             Map<String, JsonNode> bitmaps) {
+        /// Returns the description of this disk that its backups record.
+        String source() {
+            return identities.getFirst() + (quorum == null ? "" : QUORUM + quorum.uuid());
+        }
+
+        /// Returns whether a recorded [#source] has this disk's quorum, or one of its identities.
+        boolean isSource(String recorded) {
+            return (quorum != null && recorded.endsWith(QUORUM + quorum.uuid()))
+                    || identities.stream().anyMatch(it -> recorded.equals(it) || recorded.startsWith(it + QUORUM));
+        }
+
+        /// Returns whether its bitmaps mark the range that a growth adds, which may have any content.
+        boolean marksGrowth() {
+            return quorum != null && quorum.node().equals(node);
+        }
+
         /// Returns the ranges of this disk that its source's job reports as lost.
         List<Manifest.Range> lostIn(JsonNode job) {
             List<Manifest.Range> lost = new ArrayList<>();
@@ -99,6 +119,7 @@ record Source(String node, long sizeBytes, List<Part> parts, boolean checksummed
                     disk.path("offsetBytes").asLong(),
                     disk.path("sizeBytes").asLong() + disk.path("headerBytes").asLong(),
                     List.of("the pair " + status.path("pairId").asString(pair)),
+                    /* quorum= */ null,
                     /* version= */ "",
                     BackingFiles.of(server, node, false, assumeUnchanged),
                     bitmaps(nodes, node)));
@@ -126,14 +147,17 @@ record Source(String node, long sizeBytes, List<Part> parts, boolean checksummed
             String image = belowJob(server, nodes, name, node);
             List<String> identities = new ArrayList<>();
             identities.add(location(nodes.get(node).path("file").asString(), server.address()));
-            for (JsonNode disk : queryIfKnown(server, "query-disk-switches")) {
+            for (JsonNode disk : server.queryIfKnown("query-disk-switches")) {
                 if (disk.path("node-name").asString().equals(image) && disk.has("start-image")) {
                     identities.add(location(disk.path("start-image").asString(), server.address()));
                 }
             }
             String version = nodes.get(node).path("ro").asBoolean() ? version(nodes.get(node), server.address()) : "";
             BackingFiles backing = BackingFiles.of(server, image, !image.equals(node), assumeUnchanged);
-            Part part = new Part(name, image, image, 0, size, identities, version, backing, bitmaps(nodes, image));
+            QuorumBelow quorum = QuorumBelow.find(server, nodes, image);
+            String owner = quorum != null && quorum.isDisk() ? quorum.node() : image;
+            Part part =
+                    new Part(name, owner, owner, 0, size, identities, quorum, version, backing, bitmaps(nodes, owner));
             byNode.putIfAbsent(node, new Source(node, size, List.of(part), false));
         }
         if (byNode.isEmpty()) {
@@ -169,7 +193,7 @@ record Source(String node, long sizeBytes, List<Part> parts, boolean checksummed
         String driver = nodes.getOrDefault(node, Json.object()).path("drv").asString();
         if (Set.of("mirror_top", "copy-on-read").contains(driver)
                 && bitmaps(nodes, node).isEmpty()) {
-            for (JsonNode disk : queryIfKnown(server, "query-disks")) {
+            for (JsonNode disk : server.queryIfKnown("query-disks")) {
                 if (disk.at("/operation/running").asBoolean()
                         && disk.path("size").asLong()
                                 == size(nodes, disk.at("/chain/0/node-name").asString())
@@ -183,18 +207,9 @@ record Source(String node, long sizeBytes, List<Part> parts, boolean checksummed
         return node;
     }
 
-    private static JsonNode queryIfKnown(Server server, String command) throws IOException, InterruptedException {
-        try {
-            return server.query(command);
-        } catch (QmpException _) {
-            // QEMU lacks the command.
-            return Json.array();
-        }
-    }
-
     /// A node of the server's start command stands for its disk, which may have switched to another node.
     private static String currentNode(Server server, String node) throws IOException, InterruptedException {
-        for (JsonNode disk : queryIfKnown(server, "query-disk-switches")) {
+        for (JsonNode disk : server.queryIfKnown("query-disk-switches")) {
             if (disk.path("start-node").asString().equals(node)
                     && !disk.path("node-name").asString().isEmpty()) {
                 return disk.path("node-name").asString();
@@ -223,7 +238,7 @@ record Source(String node, long sizeBytes, List<Part> parts, boolean checksummed
         return bitmaps;
     }
 
-    private static long size(Map<String, JsonNode> nodes, String node) {
+    static long size(Map<String, JsonNode> nodes, String node) {
         return Objects.requireNonNull(nodes.get(node)).at("/image/virtual-size").asLong();
     }
 }

@@ -233,6 +233,7 @@ class RunOptionsTest {
                                             0,
                                             512,
                                             List.of(),
+                                            null,
                                             "",
                                             new BackingFiles(List.of(), false, false),
                                             Map.of())),

@@ -77,6 +77,7 @@ public record QuorumReport(Graph graph) {
                 .put("size", quorum.size())
                 .put("encrypted", quorum.sources().stream().allMatch(ChildSource::isEncrypted))
                 .put("checksums", unchecked.isPresent());
+        quorum.id().ifPresent(id -> entry.put("uuid", id.toString()));
         unchecked.ifPresent(bytes -> entry.put("unchecked-bytes", bytes));
         entry.putArray("children").addAll(children);
         quorum.stateFiles().forEach(entry.putArray("state-files")::add);
