@@ -5,6 +5,15 @@ import dev.lockstep.block.BlockException;
 /// A device whose size can change while it is open. Its [dev.lockstep.block.BlockDevice#size] changes only through
 /// these calls, so a gate's cached size is always right.
 public interface Resizable {
+    /// The client of an export whose server may enlarge it. The client keeps its size, so it must be opened again.
+    interface Export {
+        /// Whether the server offers that. It does not block.
+        boolean canGrow();
+
+        /// Has the server add at least a number of bytes to the size that this client has.
+        void growBy(long bytes) throws BlockException;
+    }
+
     /// Adopts the size of the underlying device if that has grown. A device that has shrunk keeps its reported
     /// size. Does not block.
     ///

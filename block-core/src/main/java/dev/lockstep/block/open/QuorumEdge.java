@@ -84,6 +84,7 @@ public final class QuorumEdge implements ChildSource {
     /// Returns the edge to a new child of a quorum.
     public static QuorumEdge beside(Graph graph, Node quorum, Registry registry, Options child) throws BlockException {
         QuorumParent parent = parentOf(graph, quorum);
+        parent.isRedundant = true;
         return new QuorumEdge(
                 parent, freeRole(quorum), () -> new Edge.Described(registry.plan(child, parent.inherited)));
     }
@@ -109,11 +110,11 @@ public final class QuorumEdge implements ChildSource {
                 .toList();
     }
 
-    /// Returns the role of the new child of a replacement in progress, or an empty string. The options that open the
+    /// Returns the role of the new child of a replacement or an addition, or an empty string. The options that open the
     /// quorum must not list that child, which would make it a member.
     public static String pendingRole(QuorumDevice quorum) {
         List<String> pending = quorum.status().stream()
-                .filter(it -> it.replaces() != null)
+                .filter(it -> !it.isMember())
                 .map(ChildStatus::name)
                 .toList();
         return of(quorum).stream()
@@ -247,6 +248,7 @@ public final class QuorumEdge implements ChildSource {
 
     @Override
     public ChildSource sibling(String stored) throws BlockException {
+        parent.isRedundant = true;
         return define("children." + parent.edges.size(), stored);
     }
 

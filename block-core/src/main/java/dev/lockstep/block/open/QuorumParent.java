@@ -22,11 +22,13 @@ final class QuorumParent {
     final Set<String> drivers;
     final Reader reader;
     final String user;
-    final boolean isRedundant;
     final boolean isCompared;
 
     /// The edges from the options, and then those from the state. Only the thread that opens the quorum uses it.
     final List<QuorumEdge> edges = new ArrayList<>();
+
+    /// Whether the quorum has had several children.
+    volatile boolean isRedundant;
 
     volatile @Nullable Graph graph;
     volatile @Nullable Node node;

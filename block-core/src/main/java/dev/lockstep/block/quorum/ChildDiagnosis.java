@@ -97,6 +97,9 @@ final class ChildDiagnosis {
         } else if (replaced != null) {
             state = State.OUTDATED;
             problem = "this quorum child is being filled to replace %s; %d bytes remain".formatted(replaced, outdated);
+        } else if (voter.isJoining) {
+            state = State.OUTDATED;
+            problem = "this quorum child is being added; %d bytes remain".formatted(outdated);
         } else if (outdated > 0) {
             state = State.OUTDATED;
             problem = "%d bytes of this quorum child %s; %s%s"
@@ -134,6 +137,7 @@ final class ChildDiagnosis {
                 voter.source.name(),
                 state,
                 replaced == null ? null : replaced.toString(),
+ voter.isMember(),
                 rule == null ? null : rule.toString(),
                 voter.faults.get(),
                 damaged,

@@ -5,7 +5,8 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @param child a placeholder outside the graph while the child cannot be opened
 /// @param name its file name or URI
-/// @param replaces the name of the child whose place it takes once it has been filled; null for a member
+/// @param replaces the name of the child whose place it takes once it has been filled, or null
+/// @param isMember whether it counts for the threshold, which a child that is still being added does not
 /// @param admission the name of the rule that has last decided on the child; null if it has not been open
 /// @param faults the requests since the start that it failed, or in which it returned wrong data
 /// @param damagedBytes the bytes that are outdated, or were wrong or unreadable and have not been repaired
@@ -19,6 +20,7 @@ public record ChildStatus(
         String name,
         State state,
         @Nullable String replaces,
+        boolean isMember,
         @Nullable String admission,
         long faults,
         long damagedBytes,

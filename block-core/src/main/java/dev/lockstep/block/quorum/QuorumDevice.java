@@ -1,5 +1,6 @@
 package dev.lockstep.block.quorum;
 
+import dev.lockstep.block.quorum.member.Reshaping;
 import dev.lockstep.block.AbandonableCalls;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
@@ -48,7 +49,7 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
     /// The maximum number of children. Each costs one virtual thread per request.
     public static final int CHILDREN_MAX = Membership.CHILDREN_MAX;
 
-    private static final String REPLACING = "another child is being replaced; wait for that to end";
+    private static final String REPLACING = "another child is being replaced or added; wait for that to end";
 
     private final QuorumOptions options;
 
@@ -102,7 +103,7 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
         reader = new QuorumReader(io, membership, options.readPattern(), settings.usualPolicy());
         writer = new QuorumWriter(io, membership, reader, event -> this.listener.accept(event));
         repairer = new Repairer(io, membership, settings.usualPolicy());
-        sizes = new QuorumSize(io, new AtomicBoolean());
+        sizes = new QuorumSize(io, membership);
         upkeep = new Upkeep(io, membership, repairer);
         try {
             membership.open(children);
@@ -146,9 +147,14 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
         return ledger.all().stream().map(it -> it.source).toList();
     }
 
-    /// Returns the options.
+    /// Returns the options, with the present threshold.
     public QuorumOptions options() {
-        return options;
+        return new QuorumOptions(io.settings.threshold(), options.readPattern(), options.rewriteCorrupted(), options.blkverify());
+    }
+
+    /// Returns whether [#attach] or [#detach] has set the threshold, so that the options of a start may have another.
+    public boolean isReshaped() {
+        return ledger.roster.isChanged();
     }
 
     /// Replaces the listener.
@@ -300,11 +306,56 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
     public void replace(String child, ChildSource next, Preparation preparation, Progress progress)
             throws BlockException {
         runReplacement(next, replacement -> {
-            if (ledger.members().size() < ledger.all().size()) {
-                throw io.invalid(REPLACING);
-            }
+            checkOnlyMembers();
             replacement.finish(replacement.begin(find(child), next, preparation), progress);
         });
+    }
+
+    /// Prepares and fills a new child as [#replace] does, and then makes it a further member.
+    ///
+    /// @param threshold the threshold from then on; null for the default
+    public void attach(ChildSource next, @Nullable Integer threshold, Preparation preparation, Progress progress)
+            throws BlockException {
+        runReplacement(next, replacement -> {
+            checkOnlyMembers();
+            admitChildren();
+            membership.followFiles();
+            replacement.finish(replacement.beginAddition(next, threshold, preparation), progress);
+        });
+    }
+
+    /// Completes an addition that a restart has interrupted.
+    ///
+    /// @param threshold null for the one with which the addition began
+    public void resumeAddition(String next, @Nullable Integer threshold, Progress progress) throws BlockException {
+        Voter voter = find(next);
+        runReplacement(voter.source, replacement -> {
+            if (threshold != null && voter.isJoining) {
+                Reshaping reshaping = new Reshaping(io, membership);
+                reshaping.announce(reshaping.thresholdAfterAdding(threshold));
+            }
+            replacement.finish(voter, progress);
+        });
+    }
+
+    /// Removes and closes a child, and records that for later starts, which [#removeChild] does not.
+    ///
+    /// @param threshold the threshold from then on; null for the default
+    public void detach(String child, @Nullable Integer threshold) throws BlockException {
+        Voter voter = find(child);
+        runReplacement(voter.source, replacement -> {
+            if (voter.isMember()) {
+                checkOnlyMembers();
+            }
+            prepareRemoval(child);
+            replacement.remove(voter, threshold);
+        });
+    }
+
+    private void checkOnlyMembers() throws BlockException {
+        if (ledger.members().size() < ledger.all().size()) {
+            throw io.invalid(REPLACING);
+        }
     }
 
     /// Completes a replacement that a restart has interrupted, as [#replace] does.
@@ -324,7 +375,7 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
     }
 
     private void runReplacement(ChildSource next, AbandonableCalls.Action<Replacement> steps) throws BlockException {
-        checkWritable("replace a child");
+        checkWritable("change the children");
         // The upkeep takes the turn of an interrupted replacement for a moment in each round.
         if (!Polling.until(Duration.ofSeconds(1), () -> io.replacement.compareAndSet(null, next))) {
             throw io.invalid(REPLACING);
@@ -443,6 +494,17 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
     @Override
     public long remeasure() {
         return sizes.remeasure();
+    }
+
+    /// Makes room on the children for a [#resize] to a larger size, and zeroes the new range. The disk keeps its size.
+    public void prepareGrowth(long bytes, Progress progress) throws BlockException {
+        checkWritable("resize");
+        upkeep.restoreChildren(_ -> true);
+        admitChildren();
+        sizes.makeRoom(bytes);
+        for (long at = size(); at < bytes; at = sizes.zeroAhead(at, bytes)) {
+            progress.update(at - size(), bytes - size());
+        }
     }
 
     @Override

@@ -1,5 +1,6 @@
 package dev.lockstep.block.quorum;
 
+import java.util.concurrent.atomic.AtomicInteger;
 import dev.lockstep.block.quorum.QuorumOptions.ReadPattern;
 import dev.lockstep.block.quorum.state.HostStates;
 import dev.lockstep.block.quorum.vote.Comparison;
@@ -45,7 +46,7 @@ public record QuorumSettings(
     /// Returns the settings that the lower layers need.
     Settings forVote() {
         return new Settings(
-                options.threshold(),
+new AtomicInteger(options.threshold()),
                 options.readPattern() != ReadPattern.FIFO,
                 options.blkverify(),
                 writes,

@@ -1,5 +1,8 @@
 package dev.lockstep.block.quorum;
 
+import dev.lockstep.block.file.IoCall;
+import dev.lockstep.block.quorum.member.Reshaping;
+import org.jspecify.annotations.Nullable;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Polling;
@@ -12,7 +15,7 @@ import dev.lockstep.block.quorum.vote.Fill;
 import dev.lockstep.block.quorum.vote.Voter;
 import java.io.IOException;
 
-/// Replaces one child of a quorum that may be in use. The state records the new child, so after an interruption the
+/// Replaces or adds one child of a quorum that may be in use. The state records the new child, so after an interruption the
 /// resync fills it, and the upkeep completes the replacement.
 record Replacement(ChildIo io, Membership membership, Repairer repairer) {
     /// Adds the new child.
@@ -24,9 +27,22 @@ record Replacement(ChildIo io, Membership membership, Repairer repairer) {
         if (old.isCalled(place)) {
             vacate(old);
         }
+        return prepare(source, preparation, () -> membership.add(source, old));
+    }
+
+    /// Adds a new child that is to become a further member.
+    ///
+    /// @param wanted the threshold from then on; null for the default
+    Voter beginAddition(ChildSource source, @Nullable Integer wanted, Preparation preparation) throws BlockException {
+        Reshaping reshaping = new Reshaping(io, membership);
+        int threshold = reshaping.thresholdAfterAdding(wanted);
+        return prepare(source, preparation, () -> reshaping.attach(source, threshold));
+    }
+
+    private static Voter prepare(ChildSource source, Preparation preparation, IoCall<Voter> add) throws BlockException {
         try {
             preparation.run();
-            return membership.add(source, old);
+            return add.run();
         } catch (IOException e) {
             boolean _ = source.close();
             throw Participant.asBlockException(e);
@@ -71,10 +87,10 @@ record Replacement(ChildIo io, Membership membership, Repairer repairer) {
     /// Swaps a new child in once it has been filled, or the old one is of no use. The threshold may need it then.
     void swapIfDue(Voter next) throws BlockException {
         Voter old = next.replaces;
-        if (old == null || !next.isWorking()) {
+        if (next.isMember() || !next.isWorking()) {
             return;
         }
-        boolean isUseless = !old.isOnline() || (old.failure != null && old.isDispensable(io.ledger));
+        boolean isUseless = old != null && (!old.isOnline() || (old.failure != null && old.isDispensable(io.ledger)));
         if (isUseless || io.ledger.query(next.missed::isEmpty)) {
             swap(next);
         }
@@ -111,12 +127,32 @@ record Replacement(ChildIo io, Membership membership, Repairer repairer) {
         Voter old = next.replaces;
         if (old != null) {
             membership.swap(old, next);
-            try {
-                old.probe(io.settings.ioTimeout(), old.source::close);
-            } catch (BlockException e) {
-                old.report("failed to close: " + e.getMessage());
-            }
+            close(old);
             next.source.succeed(old.source);
+        } else if (next.isJoining) {
+            new Reshaping(io, membership).promote(next);
+        }
+    }
+
+    /// Removes a member with a new threshold, or cancels the addition of a child that is not yet one.
+    ///
+    /// @param wanted null for the default
+    void remove(Voter child, @Nullable Integer wanted) throws BlockException {
+        if (child.isMember()) {
+            new Reshaping(io, membership).detach(child, wanted);
+        } else if (wanted == null || wanted == io.settings.threshold()) {
+            membership.remove(child, false);
+        } else {
+            throw io.invalid("%s is not yet a member, so its removal keeps the threshold; omit --threshold".formatted(child));
+        }
+        close(child);
+    }
+
+    private void close(Voter removed) {
+        try {
+            removed.probe(io.settings.ioTimeout(), removed.source::close);
+        } catch (BlockException e) {
+            removed.report("failed to close: " + e.getMessage());
         }
     }
 

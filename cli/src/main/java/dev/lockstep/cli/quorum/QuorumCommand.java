@@ -31,7 +31,7 @@ import tools.jackson.databind.node.ObjectNode;
             "",
             "The commands below take the monitor of a running server, or the name of a quorum that is not in use."
         },
-        subcommands = {QuorumCommand.Status.class, QuorumCommand.Verify.class, QuorumCommand.Replace.class},
+        subcommands = {QuorumCommand.Status.class, QuorumCommand.Verify.class, QuorumCommand.Replace.class, AddCommand.class, RemoveCommand.class, ResizeCommand.class},
         footer = {
             "",
             "Examples:",

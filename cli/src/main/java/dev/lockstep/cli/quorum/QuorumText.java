@@ -36,7 +36,7 @@ final class QuorumText {
         String node = quorum.path("node-name").asString();
         long added = quorum.path("children")
                 .valueStream()
-                .filter(it -> it.has("replaces"))
+                .filter(it -> it.has("replaces") || it.has("joining"))
                 .count();
         return "Quorum%s: %s, threshold %s of %d%s%n%s%n%s"
                 .formatted(
@@ -44,7 +44,7 @@ final class QuorumText {
                         quorum.path("healthy").asBoolean() ? "healthy" : "degraded",
                         quorum.path("vote-threshold"),
                         rows.size() - added,
-                        added > 0 ? ", replacing a child" : "",
+                        added == 0 ? "" : quorum.findValue("joining") == null ? ", replacing a child" : ", adding a child",
                         AnswerTable.table(rows),
                         String.join("\n", notes));
     }

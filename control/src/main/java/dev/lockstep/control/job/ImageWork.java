@@ -31,7 +31,7 @@ public record ImageWork(Step step) implements LiveWork {
 
     /// Whether the `block-job-*` commands and events apply to a job. They do not apply to the jobs of this driver.
     static boolean isOnDisk(LiveJob job) {
-        return !Set.of("create", "amend", "quorum-verify", "quorum-replace").contains(job.type());
+        return !Set.of("create", "amend").contains(job.type()) && !job.type().startsWith("quorum-");
     }
 
     @Override

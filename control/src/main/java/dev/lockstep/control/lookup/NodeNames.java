@@ -305,6 +305,9 @@ public final class NodeNames {
             tree = tree.with(
                     node.bare() instanceof HttpDevice ? "url" : "filename", lasting ? absolute(node) : node.filename());
         }
+        if (node.bare() instanceof QuorumDevice quorum && quorum.isReshaped()) {
+            tree = tree.with("vote-threshold", new Option.Whole(quorum.options().threshold()));
+        }
         List<Option> copies = new ArrayList<>();
         String pending = node.bare() instanceof QuorumDevice quorum ? QuorumEdge.pendingRole(quorum) : "";
         for (String role : node.children().keySet()) {

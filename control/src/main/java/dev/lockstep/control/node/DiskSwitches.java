@@ -438,14 +438,14 @@ public final class DiskSwitches implements SwitchRecorder {
         return top != null && (graph.isReached(top) || graph.isAbove(top, node));
     }
 
-    /// Runs the replacement of a quorum's child, which gives the quorum a new name, and updates the records.
+    /// Runs a change of a quorum's children, which gives the quorum a new name, and updates the records.
     public void replaceChild(Node quorum, FileCalls.Action<IOException> replacement) throws IOException {
         String before = locate(quorum);
         NamedImage image = new NamedImage(store, before, Start.NONE, false);
         String overlay = image.overlay();
         if (overlay != null) {
             throw new IOException(
-                    ("cannot replace a child of %s: it is a backing image of %s, which records its children."
+                    ("cannot change the children of %s: it is a backing image of %s, which records its children."
                                     + " Run `lockstep disk merge` first, which overwrites the snapshot's earlier data")
                             .formatted(before, overlay));
         }

@@ -469,7 +469,7 @@ public final class NodeCommands {
     }
 
     /// Resizes a node while it is in use.
-    void resize(Node node, long bytes) throws BlockException {
+    public void resize(Node node, long bytes) throws BlockException {
         try (Change change = graph.change(Drain.TIMEOUT, node)) {
             checkLengthFree(node);
             Gate edge = graph.connect(node, names.userOf(node), Access.shared(false));

@@ -49,6 +49,9 @@ record PresentOptions(Graph graph, Function<Node, Options> described, Set<Node> 
             all.putAll(open);
             all.remove(QuorumEdge.pendingRole(quorum));
             lists.put("children", all);
+            if (quorum.isReshaped()) {
+                present.put("vote-threshold", new Option.Whole(quorum.options().threshold()));
+            }
         }
         lists.forEach((name, children) -> present.put(name, new Option.Items(List.copyOf(children.values()))));
         return new Options(present);

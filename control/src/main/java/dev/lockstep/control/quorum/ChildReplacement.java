@@ -1,5 +1,6 @@
 package dev.lockstep.control.quorum;
 
+import org.jspecify.annotations.Nullable;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.graph.Gate;
@@ -29,8 +30,9 @@ import java.util.List;
 import java.util.stream.Stream;
 import org.slf4j.LoggerFactory;
 
-/// Replaces a child of a quorum, after it has checked that the new child may be overwritten.
+/// Replaces or adds a child of a quorum, after it has checked that the new child may be overwritten.
 ///
+/// @param old the child whose format and options the new one gets, and which it replaces unless it is added
 /// @param target the path, URI or `json:` name of the new child
 /// @param force whether the new child may contain data
 record ChildReplacement(
@@ -43,8 +45,31 @@ record ChildReplacement(
         ChildStatus old,
         String target,
         boolean force) {
-    /// Runs the replacement. A file that it has created is deleted if it fails, unless that remains a child.
-    void run(Progress progress) throws IOException {
+    /// Gives the new child to the quorum.
+    @FunctionalInterface
+    private interface Handover {
+        void run(QuorumEdge next, Preparation preparation) throws BlockException;
+    }
+
+    void replace(Progress progress) throws IOException {
+        try {
+            run(true, progress, (next, preparation) -> quorum.replace(old.name(), next, preparation, progress));
+        } catch (IOException e) {
+            throw new IOException("cannot replace %s with %s: %s".formatted(old.name(), target, FileErrors.describe(e)), e);
+        }
+    }
+
+    /// @param threshold null for the default
+    void add(@Nullable Integer threshold, Progress progress) throws IOException {
+        try {
+            run(false, progress, (next, preparation) -> quorum.attach(next, threshold, preparation, progress));
+        } catch (IOException e) {
+            throw new IOException("cannot add %s: %s".formatted(target, FileErrors.describe(e)), e);
+        }
+    }
+
+    /// A file that this has created is deleted after a failure, unless it remains a child.
+    private void run(boolean replaces, Progress progress, Handover handover) throws IOException {
         NewFile.Undoing undoing = () -> {};
         try {
             QuorumEdge edge = edgeOf(old);
@@ -54,7 +79,7 @@ record ChildReplacement(
                 options = options.with("size", new Option.Whole(quorum.size()));
             }
             String name = QuorumEdge.beside(graph, node, drivers, options).name();
-            boolean isSame = QuorumName.isSameChild(old.name(), name);
+            boolean isSame = replaces && QuorumName.isSameChild(old.name(), name);
             NewFile file =
                     new NewFile(name, ChildOptions.withoutTuning(ChildOptions.storage(options)), Inherited.NOTHING);
             abandonInterrupted(file);
@@ -69,15 +94,14 @@ record ChildReplacement(
             };
             Preparation preparation = check(ChildOptions.withoutTuning(options), file, isSame, progress);
             QuorumEdge next = QuorumEdge.beside(graph, node, drivers, options);
-            quorum.replace(old.name(), next, preparation, progress);
+            handover.run(next, preparation);
             if (next.definition().isEmpty()) {
                 LoggerFactory.getLogger(ChildReplacement.class)
                         .warn("the quorum's state cannot store the options of {}. Name it in the start command", name);
             }
         } catch (IOException e) {
             undoing.run();
-            throw new IOException(
-                    "cannot replace %s with %s: %s".formatted(old.name(), target, FileErrors.describe(e)), e);
+throw e;
         }
     }
 

@@ -40,7 +40,7 @@ import org.jspecify.annotations.Nullable;
 import tools.jackson.databind.node.ArrayNode;
 import tools.jackson.databind.node.ObjectNode;
 
-/// The commands that report, verify and repair quorums.
+/// The commands that report, verify, repair and change quorums.
 @SuppressWarnings("InvalidBlockTag")
 public final class QuorumCommands {
     private final Names names;
@@ -87,6 +87,27 @@ public final class QuorumCommands {
             @Argument(value = "Whether to overwrite a target that contains data.", otherwise = "false")
             boolean force) {}
 
+    /// Arguments of `quorum-add`.
+    record Addition(
+            @Argument("The job ID. The job remains until `job-dismiss`.") String jobId,
+            @Argument("The quorum.") String nodeName,
+            @Argument("The path, URI or `json:` name of the new child. A missing file is created.") String target,
+            @Argument("The threshold once the child is filled. By default, a majority stays one.") @Nullable Long threshold,
+            @Argument(value = "Whether to overwrite a target that contains data.", otherwise = "false") boolean force) {}
+
+    /// Arguments of `quorum-remove`.
+    record Removal(
+            @Argument("The job ID. The job remains until `job-dismiss`.") String jobId,
+            @Argument("The quorum.") String nodeName,
+            @Argument("The file name or URI of the child to remove.") String child,
+            @Argument("The new threshold. By default, a majority stays one, but 2 of 3 become 1 of 2.") @Nullable Long threshold) {}
+
+    /// Arguments of `quorum-resize`.
+    record Growth(
+            @Argument("The job ID. The job remains until `job-dismiss`.") String jobId,
+            @Argument("The quorum.") String nodeName,
+            @Argument("The new size in bytes, above any format or encryption.") long size) {}
+
     /// @param objects the secrets with which new children are encrypted
     public QuorumCommands(Names names, NodeCommands nodes, JobCommands jobs, Registry drivers, UserObjects objects) {
         this.objects = objects;
@@ -120,7 +141,24 @@ public final class QuorumCommands {
                         "Starts a job that copies a quorum's disk to a new child, and then removes an old one. If that"
                                 + " replacement was interrupted, the job completes it. QEMU has no such command.",
                         Replacement.class,
-                        this::replace));
+                        this::replace),
+                Command.action(
+                        "quorum-add",
+                        "Starts a job that copies a quorum's disk to a further child. If that addition was interrupted,"
+                                + " the job completes it. QEMU has no such command.",
+                        Addition.class,
+                        this::add),
+                Command.action(
+                        "quorum-remove",
+                        "Starts a job that removes a quorum's child, also for later starts. QEMU has no such command.",
+                        Removal.class,
+                        this::remove),
+                Command.action(
+                        "quorum-resize",
+                        "Starts a job that grows a quorum's children and its disk, whose size `quorum-status` reports as"
+                                + " `virtual-size`. QEMU has no such command.",
+                        Growth.class,
+                        this::resize));
     }
 
     private ArrayNode status() throws IOException {
@@ -128,6 +166,7 @@ public final class QuorumCommands {
         for (Node node : graph.nodes()) {
             if (node.bare() instanceof QuorumDevice quorum) {
                 ObjectNode entry = new QuorumReport(graph).quorum(node, quorum).put("name", name(node, quorum));
+                entry.put("virtual-size", DiskGrowth.layersOf(graph, node).getLast().device().size());
                 Long bytes = undecided.get(quorum);
                 if (bytes != null) {
                     entry.putObject("last-verify").put("undecided-bytes", bytes);
@@ -192,21 +231,69 @@ public final class QuorumCommands {
             ChildStatus old = QuorumVerification.child(quorum, asked.child());
             var replacement = new ChildReplacement(
                     graph, node, quorum, nodes, drivers, objects, old, asked.target(), asked.force());
-            step = job -> replacement.run(replacementProgress(job));
+            step = job -> replacement.replace(replacementProgress(job));
         }
-        start(asked.jobId(), "quorum-replace", node, job -> nodes.switches().replaceChild(node, () -> step.run(job)));
+        changeChildren(asked.jobId(), "quorum-replace", node, step);
+    }
+
+    private void add(Addition asked) throws IOException {
+        Node node = names.node(asked.nodeName());
+        QuorumDevice quorum = idleQuorum(node);
+        Integer wanted = threshold(asked.threshold());
+        ChildStatus begun = findChild(node, quorum, asked.target());
+        ChildStatus model = quorum.status().stream()
+                .filter(ChildReplacement::isWorking)
+                .findFirst()
+                .orElseGet(quorum.status()::getFirst);
+        var addition = new ChildReplacement(graph, node, quorum, nodes, drivers, objects, model, asked.target(), asked.force());
+        changeChildren(asked.jobId(), "quorum-add", node, job -> {
+            if (begun != null && !begun.isMember() && begun.replaces() == null) {
+                quorum.resumeAddition(begun.name(), wanted, replacementProgress(job));
+            } else {
+                addition.add(wanted, replacementProgress(job));
+            }
+        });
+    }
+
+    private void remove(Removal asked) throws IOException {
+        Node node = names.node(asked.nodeName());
+        QuorumDevice quorum = idleQuorum(node);
+        Integer wanted = threshold(asked.threshold());
+        String child = QuorumVerification.child(quorum, asked.child()).name();
+        changeChildren(asked.jobId(), "quorum-remove", node, _ -> quorum.detach(child, wanted));
+    }
+
+    /// The quorum rejects a value that is out of range.
+    private static @Nullable Integer threshold(@Nullable Long given) {
+        return given == null ? null : Integer.valueOf(Math.clamp(given, 0, Integer.MAX_VALUE));
+    }
+
+    private void changeChildren(String id, String type, Node node, ImageWork.Step step) throws QmpException {
+        start(id, type, node, job -> nodes.switches().replaceChild(node, () -> step.run(job)));
+    }
+
+    private void resize(Growth asked) throws IOException {
+        Node node = names.node(asked.nodeName());
+        var growth = new DiskGrowth(nodes, idleQuorum(node), DiskGrowth.layersOf(graph, node));
+        growth.check(asked.size());
+        start(asked.jobId(), "quorum-resize", node, job -> growth.run(asked.size(), job::advance));
+    }
+
+    /// Returns the child that has the storage of a path, URI or `json:` name, or null.
+    private @Nullable ChildStatus findChild(Node node, QuorumDevice quorum, String image) throws BlockException {
+        Options storage = ChildOptions.withoutTuning(ChildOptions.storage(QuorumTree.child(image)));
+        String name = QuorumEdge.beside(graph, node, drivers, storage).name();
+        return quorum.status().stream()
+                .filter(it -> QuorumName.isSameChild(it.name(), name))
+                .findFirst()
+                .orElse(null);
     }
 
     /// Returns the new child if an earlier command has begun or completed the same replacement, and otherwise null.
     private @Nullable ChildStatus findBegun(Node node, QuorumDevice quorum, Replacement asked) throws BlockException {
-        Options storage = ChildOptions.withoutTuning(ChildOptions.storage(QuorumTree.child(asked.target())));
-        String target = QuorumEdge.beside(graph, node, drivers, storage).name();
         Predicate<String> isOld = name -> QuorumName.isSameChild(name, asked.child());
         List<ChildStatus> children = quorum.status();
-        ChildStatus next = children.stream()
-                .filter(it -> QuorumName.isSameChild(it.name(), target))
-                .findFirst()
-                .orElse(null);
+        ChildStatus next = findChild(node, quorum, asked.target());
         if (next == null || !ChildReplacement.isWorking(next)) {
             return null;
         } else if (next.replaces() != null) {

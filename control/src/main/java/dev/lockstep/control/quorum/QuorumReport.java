@@ -49,6 +49,8 @@ public record QuorumReport(Graph graph) {
         }
         if (status.replaces() != null) {
             entry.put("replaces", status.replaces());
+        } else if (!status.isMember()) {
+            entry.put("joining", true);
         }
         String problem = status.state() == ChildStatus.State.WRITE_ONLY ? replicaError(status) : status.problem();
         return problem == null ? entry : entry.put("problem", problem);

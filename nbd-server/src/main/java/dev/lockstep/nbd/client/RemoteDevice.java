@@ -2,6 +2,7 @@ package dev.lockstep.nbd.client;
 
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
+import dev.lockstep.block.graph.Resizable;
 import dev.lockstep.block.Attempts;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
@@ -44,7 +45,7 @@ import org.jspecify.annotations.Nullable;
 /// The device fails permanently if the export returns smaller or with fewer capabilities, if it has lost writes
 /// that were acknowledged but not flushed, or if the server violates the protocol. If the export returns larger, the
 /// device keeps its old size.
-public final class RemoteDevice implements Startable, Abortable, ExportClient, ImageSite.Provider, ImagePin.Target {
+public final class RemoteDevice implements Startable, Abortable, ExportClient, ImageSite.Provider, ImagePin.Target, Resizable.Export {
     /// The longest zero, discard or status request with a compact header, whose length ends before
     /// 4 GiB.
     private static final long COMPACT_RANGE_MAX = 1 << 30;
@@ -463,6 +464,18 @@ public final class RemoteDevice implements Startable, Abortable, ExportClient, I
     public @Nullable ImageSite site() {
         NbdConnection first = connections.working().stream().findFirst().orElseGet(connections::pick);
         return first.hasSite ? new RemoteSite(connections, first) : null;
+    }
+
+    @Override
+    public boolean canGrow() {
+        return export.has(NbdProtocol.FLAG_SEND_RESIZE);
+    }
+
+    @Override
+    public void growBy(long bytes) throws BlockException {
+        long size = Math.ceilDiv(size() + bytes, export.minimumBlock()) * export.minimumBlock();
+        // A request that was repeated on a new connection could reach another image.
+        connections.pick().startRequest(NbdProtocol.CMD_RESIZE, 0, size, 0, null).await();
     }
 
     @Override

@@ -279,6 +279,6 @@ final class Enrolment {
                 .filter(it -> io.settings.writes() && it.gate().size() < size)
                 .toList();
         var _ = io.hold(
-                tooShort, 0, Operation.WRITE, 0, size, (_, it) -> it.gate().grow(size));
+                tooShort, 0, Operation.WRITE, 0, size, (_, it) -> QuorumSize.catchUp(it, size));
     }
 }

@@ -1,5 +1,6 @@
 package dev.lockstep.block.quorum.member;
 
+import dev.lockstep.block.AbandonableCalls;
 import dev.lockstep.block.Attempts;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
@@ -61,7 +62,9 @@ public final class Membership {
         Lineup lineup = new Lineup(io, sources);
         List<Voter> children = lineup.children();
         ledger.setChildren(children);
-        List<Arrival> arrivals = Arrival.openAll(io, children);
+        List<Arrival> arrivals = lineup.confirm(Arrival.openAll(io, children));
+        children = arrivals.stream().map(Arrival::voter).toList();
+        checkCount(children.size());
         checkNames(children);
         checkDistinct(children, Voter::isRemote);
         // Only now is it known which children are write-only.
@@ -133,15 +136,21 @@ public final class Membership {
     ///
     /// @param replaced the child whose place it takes once it has been filled, or null to append it as a member
     public Voter add(ChildSource source, @Nullable Voter replaced) throws BlockException {
-        if (io.settings.blkverify()) {
-            throw new BlockException(Kind.INVALID, "Cannot add a child to a quorum in blkverify mode");
-        }
         Voter voter = new Voter(source);
         voter.replaces = replaced;
         voter.former = replaced == null ? List.of() : formerImages(replaced, source);
+        voter.isAdded = replaced != null && replaced.isAdded;
+        return add(voter);
+    }
+
+    Voter add(Voter voter) throws BlockException {
+        if (io.settings.blkverify()) {
+            throw new BlockException(Kind.INVALID, "Cannot add a child to a quorum in blkverify mode");
+        }
+        Voter replaced = voter.replaces;
         changing.acquireUninterruptibly();
         try {
-            Arrival arrival = Arrival.open(io, voter, replaced != null).requireOpen();
+            Arrival arrival = Arrival.open(io, voter, !voter.isMember()).requireOpen();
             List<Voter> before = ledger.all();
             List<Voter> more = new ArrayList<>(before);
             more.add(replaced == null ? more.size() : more.indexOf(replaced) + 1, voter);
@@ -157,7 +166,7 @@ public final class Membership {
                             store.start();
                         }
                     }
-                    boolean isGiven = replaced != null || (source.isOwned() && arrival.size() == ledger.size());
+                    boolean isGiven = !voter.isMember() || (voter.source.isOwned() && arrival.size() == ledger.size());
                     Candidate child = candidate(arrival);
                     List<Candidate> added = List.of(isGiven ? child.as(Admission.REPLACEMENT) : child);
                     enrolment.admit(added, enrolment.check(added, false));
@@ -179,12 +188,34 @@ public final class Membership {
         return voter;
     }
 
+    /// Runs a change of the children while no request and no other change is in flight.
+    void change(AbandonableCalls.Call change) throws BlockException {
+        changing.acquireUninterruptibly();
+        try (var _ = io.lockAll()) {
+            change.run();
+        } finally {
+            changing.release();
+        }
+    }
+
+    /// Connects to a working export again, which shows its present size. Requests wait meanwhile.
+    void reopen(Voter voter) throws BlockException {
+        change(() -> {
+            var _ = io.flush(List.of(voter), 0);
+            if (voter.isWorking() && !voter.isHung()) {
+                voter.detach(io.invalid("it is being reconnected"));
+                ledger.flushes.reopen(voter);
+                List<Candidate> found = List.of(candidate(Arrival.open(io, voter, true).requireOpen()));
+                enrolment.admit(found, enrolment.check(found, false));
+            }
+        });
+    }
+
     /// Takes a child out, unless it has the only copy of a write. The caller closes it.
     ///
     /// @param keepsPlace whether it stays as a missing child without any data
     public void remove(Voter voter, boolean keepsPlace) throws BlockException {
-        changing.acquireUninterruptibly();
-        try (var _ = io.lockAll()) {
+        change(() -> {
             if (!keepsPlace && voter.isMember() && ledger.members().size() <= io.settings.threshold()) {
                 throw new BlockException(
                         Kind.INVALID,
@@ -202,9 +233,7 @@ public final class Membership {
                 store.refresh();
             }
             takeOut(voter, keepsPlace);
-        } finally {
-            changing.release();
-        }
+        });
     }
 
     /// Makes the new child of a replacement a member, and takes out the old one. The caller closes that.
@@ -212,8 +241,7 @@ public final class Membership {
     /// The former members must store the new ones first. Otherwise a server that has been taken over could reach
     /// its threshold with the new child, which its successor does not know.
     public void swap(Voter old, Voter next) throws BlockException {
-        changing.acquireUninterruptibly();
-        try (var _ = io.lockAll()) {
+        change(() -> {
             checkRemovable(old);
             try {
                 ledger.mark(() -> old.isLeaving = true);
@@ -223,21 +251,22 @@ public final class Membership {
                 throw e;
             }
             ledger.update(() -> {
-                retire(old);
+                drop(old);
                 next.replaces = null;
-                ledger.setChildren(
-                        ledger.all().stream().filter(it -> !it.equals(old)).toList());
             });
             takeOut(old, false);
-        } finally {
-            changing.release();
-        }
+        });
+    }
+
+    /// Removes a child from the ledger, which has stored that it leaves. [#takeOut] must follow.
+    void drop(Voter voter) {
+        retire(voter);
+        ledger.setChildren(ledger.all().stream().filter(it -> !it.equals(voter)).toList());
     }
 
     /// Returns the images that have had the place which a new child is to take.
     private static List<ChildImage> formerImages(Voter old, ChildSource next) {
-        List<ChildImage> former = new ArrayList<>(old.former);
-        former.add(new ChildImage(Voter.placeOf(old.source), old.image.version().withoutTime()));
+        List<ChildImage> former = new ArrayList<>(old.imagesOfPlace());
         former.removeIf(it -> it.place().equals(Voter.placeOf(next)));
         if (former.size() > FORMER_MAX) {
             // A start command that was never edited has the first.
@@ -246,7 +275,7 @@ public final class Membership {
         return List.copyOf(former);
     }
 
-    private void checkRemovable(Voter voter) throws BlockException {
+    void checkRemovable(Voter voter) throws BlockException {
         if (!voter.isWriteOnly() && ledger.all().size() > 1 && ledger.voters().size() == 1) {
             throw io.invalid("cannot remove %s: the other children are write-only replicas. Check the child's name"
                     .formatted(voter));
@@ -271,7 +300,7 @@ public final class Membership {
         });
     }
 
-    private void takeOut(Voter voter, boolean keepsPlace) {
+    void takeOut(Voter voter, boolean keepsPlace) {
         forget(voter, io.invalid(voter + " has been removed"));
         ledger.setChildren(ledger.all().stream()
                 .filter(it -> keepsPlace || !it.equals(voter))

@@ -1,5 +1,7 @@
 package dev.lockstep.block.quorum.member;
 
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.RangeSet;
@@ -18,11 +20,121 @@ import java.util.concurrent.atomic.AtomicBoolean;
 import org.jspecify.annotations.Nullable;
 
 /// Resizes the children of a quorum. Thread-safe.
-///
-/// @param hasKeptSurplus whether a growth may have added old data. A format that has grown ahead uses that range
-///     later, when the children may have been replaced.
-public record QuorumSize(ChildIo io, AtomicBoolean hasKeptSurplus) {
+public final class QuorumSize {
     private static final String OFFLINE = "cannot resize while a child is offline; reconnect or replace it first";
+
+    /// A drive that must write its zeroes completes this many within the time-out.
+    private static final long ZERO_STEP_BYTES = 64 << 20;
+
+    private final ChildIo io;
+    private final Membership membership;
+
+    /// Whether a growth may have added old data. A format that has grown ahead uses that range later, when the children
+    /// may have been replaced.
+    private final AtomicBoolean hasKeptSurplus = new AtomicBoolean();
+
+    /// The smallest child's size after the last [#makeRoom]. That surplus is not a growth for [#remeasure] to adopt.
+    private volatile long roomBytes;
+
+    /// The children that were offline during [#makeRoom], or have failed since, and so may have old data in the new range.
+    private final Set<Voter> unzeroed = ConcurrentHashMap.newKeySet();
+
+    public QuorumSize(ChildIo io, Membership membership) {
+        this.io = io;
+        this.membership = membership;
+    }
+
+    /// Enlarges the exports and the encrypted files for a larger disk. Nothing grows unless all children can.
+    public void makeRoom(long bytes) throws BlockException {
+        List<Voter> working = io.ledger.working();
+        if (!io.reachThreshold(working)) {
+            throw io.invalid(OFFLINE);
+        }
+        roomBytes = Long.MAX_VALUE;
+        for (Voter voter : working) {
+            if (lacksRoom(voter, bytes) && growableExport(voter) == null) {
+                checkEnlarged(voter, bytes);
+            }
+        }
+        for (Voter voter : working) {
+            if (requestGrowth(voter, bytes)) {
+                checkEnlarged(voter, bytes);
+            }
+        }
+        // Any other file grows with the disk, and has zeroes there.
+        resizeAll(
+                working.stream()
+                        .filter(it -> it.source.encryptedFile() != null && it.gate().size() < bytes)
+                        .toList(),
+                bytes,
+                io.ledger.size());
+        unzeroed.clear();
+        io.ledger.voters().stream().filter(it -> !working.contains(it)).forEach(unzeroed::add);
+        roomBytes = Math.max(bytes, working.stream().mapToLong(it -> it.gate().size()).min().orElseThrow());
+    }
+
+    /// Whether a child's device or export is too small. A format with tables does not need the space yet.
+    private static boolean lacksRoom(Voter voter, long bytes) {
+        boolean hasTables = voter.source.hasFormat() && voter.source.encryptedFile() == null;
+        return isFixed(voter) && !hasTables && voter.gate().size() < bytes;
+    }
+
+    private static Resizable.@Nullable Export growableExport(Voter voter) {
+        boolean isWhole = !voter.source.isWindow();
+        return isWhole && voter.source.remote() instanceof Resizable.Export export && export.canGrow() ? export : null;
+    }
+
+    /// Asks the server of a child that is too small to enlarge it, and returns false if there is no such server.
+    private static boolean requestGrowth(Voter voter, long bytes) throws BlockException {
+        Resizable.Export export = growableExport(voter);
+        if (export == null || !lacksRoom(voter, bytes)) {
+            return false;
+        }
+        export.growBy(bytes - voter.gate().size());
+        return true;
+    }
+
+    /// Measures a device or an export again, and fails if it is still too small.
+    private void checkEnlarged(Voter voter, long bytes) throws BlockException {
+        if (voter.isRemote()) {
+            membership.reopen(voter);
+        }
+        Gate gate = voter.gate();
+        if (gate.remeasure() < bytes) {
+            String remedy = voter.isRemote() ? ", or serve it with `lockstep nbd --resize`" : "";
+            throw io.invalid("the child %s cannot grow by itself. Enlarge it by at least %d bytes%s, and repeat the command"
+                    .formatted(voter, bytes - gate.size(), remedy));
+        }
+    }
+
+    /// Grows a child that has returned too short. An export shows its new size only when it is reconnected, so it fails.
+    static void catchUp(Voter voter, long bytes) throws BlockException {
+        if (requestGrowth(voter, bytes)) {
+            throw new BlockException(BlockException.Kind.GONE, voter + " has been enlarged, and is being reconnected");
+        }
+        voter.gate().grow(bytes);
+    }
+
+    /// Zeroes a part of the range that the disk is about to gain, on the children that already have it. The last step
+    /// flushes them, so that no crash leaves old data within the disk.
+    ///
+    /// @return the offset of the next step
+    public long zeroAhead(long offset, long bytes) throws BlockException {
+        List<Voter> larger = io.ledger.voters().stream()
+                .filter(it -> !unzeroed.contains(it) && it.gate().size() > offset)
+                .toList();
+        long end = larger.isEmpty() ? bytes : Math.min(bytes, offset + ZERO_STEP_BYTES);
+        try (var _ = io.locks.exclusive(offset, end - offset)) {
+            if (io.ledger.size() > offset) {
+                throw io.invalid("the disk has grown meanwhile; repeat the command");
+            }
+            Ballot<Voter> ballot = io.hold(larger, 0, Operation.WRITE, offset, end - offset, (_, voter) -> voter.gate()
+                    .zero(offset, Math.min(end, voter.gate().size()) - offset, WriteFlag.UNMAP));
+            List<Voter> zeroed = end < bytes ? ballot.succeeded() : io.flush(ballot.succeeded(), 0).succeeded();
+            larger.stream().filter(it -> !zeroed.contains(it)).forEach(unzeroed::add);
+        }
+        return end;
+    }
 
     /// Adopts the size of children that have all grown, as extended block devices have.
     public long remeasure() {
@@ -33,7 +145,7 @@ public record QuorumSize(ChildIo io, AtomicBoolean hasKeptSurplus) {
                         .mapToLong(it -> it.isOnline() ? it.gate().remeasure() : 0)
                         .min()
                         .orElseThrow();
-                if (smallest > io.ledger.size()) {
+                if (smallest > Math.max(io.ledger.size(), roomBytes)) {
                     setSize(smallest);
                 }
             }
@@ -68,7 +180,8 @@ public record QuorumSize(ChildIo io, AtomicBoolean hasKeptSurplus) {
         try (var _ = io.lockAll()) {
             long before = io.ledger.size();
             List<Voter> online =
-                    io.ledger.all().stream().filter(Voter::isOnline).toList();
+                    io.ledger.all().stream().filter(it -> it.isOnline() && (bytes < before || !unzeroed.contains(it))).toList();
+            unzeroed.clear();
             if (bytes < before) {
                 checkShrinkable();
             } else if (!io.reachThreshold(online)) {

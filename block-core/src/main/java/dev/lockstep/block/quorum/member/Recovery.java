@@ -31,7 +31,7 @@ final class Recovery {
     /// The members that are not write-only.
     private final List<Arrival> arrivals;
 
-    /// The new child of an interrupted replacement, if any.
+    /// The new child of an interrupted replacement or addition, if any.
     private final List<Arrival> successors;
 
     private final List<Arrival> open;
@@ -63,6 +63,7 @@ final class Recovery {
                 .findFirst()
                 .orElse(null);
         found.forEach(it -> files.add(it.state()));
+        files.addAll(lineup.witnesses);
         StateCopy named = io.store.named;
         if (named != null) {
             files.add(lineup.contents);
@@ -329,6 +330,7 @@ final class Recovery {
             best.child.voter().load(best.entry);
             Succession origin = record.extension().successionOf(best.entry.id());
             best.child.voter().former = origin == null ? List.of() : origin.former();
+            best.child.voter().isAdded = origin != null;
             best.child.voter().copy = best.entry.hasCopy()
                             && (io.store.named == null
                                     || best.child.voter().source.file() == null)

@@ -20,13 +20,14 @@ import org.jspecify.annotations.Nullable;
 /// @param stale for the ID of each state file with checksums, where those are invalid
 /// @param switchedTo names the image that has the disk's later writes, for an operator; empty if the quorum has them
 public record StateExtension(
-        RangeSet unchecked, Map<Long, RangeSet> stale, List<Succession> successions, String switchedTo) {
-    public static final StateExtension NONE = new StateExtension(new RangeSet(), Map.of(), List.of(), "");
+        RangeSet unchecked, Map<Long, RangeSet> stale, List<Succession> successions, String switchedTo, Roster roster) {
+    public static final StateExtension NONE = new StateExtension(new RangeSet(), Map.of(), List.of(), "", Roster.NONE);
 
-    /// The origin of a child that a replacement has added.
+    /// The origin of a child that `quorum replace` or `quorum add` has added.
     ///
     /// @param id the child's ID
-    /// @param replaces the ID of the child that it is still being filled to replace; 0 once it is a member
+    /// @param replaces the ID of the child that it is still being filled to replace, or its own if it replaces
+    ///     none; 0 once it is a member
     /// @param former the images that have had its place
     /// @param definition the options that open it. Only the server's own state file has them, because they name
     ///     files of its host, and other hosts can write the state files beside the children
@@ -47,14 +48,11 @@ public record StateExtension(
         for (Succession child : successions) {
             out.writeLong(child.id);
             out.writeLong(child.replaces);
-            out.writeByte(child.former.size());
-            for (ChildImage image : child.former) {
-                out.writeUTF(image.place());
-                out.writeUTF(image.version().identity());
-            }
+            writeImages(out, child.former);
             out.writeUTF(hasDefinitions ? child.definition : "");
         }
         out.writeUTF(switchedTo);
+        roster.write(out);
     }
 
     static StateExtension read(DataInputStream in) throws IOException {
@@ -67,10 +65,20 @@ public record StateExtension(
         for (int left = in.readUnsignedByte(); left > 0; left--) {
             successions.add(new Succession(in.readLong(), in.readLong(), readImages(in), in.readUTF()));
         }
-        return new StateExtension(unchecked, stale, successions, in.readUTF());
+        String switchedTo = in.readUTF();
+        Roster roster = in.available() > 0 ? Roster.read(in) : Roster.NONE;
+        return new StateExtension(unchecked, stale, successions, switchedTo, roster);
     }
 
-    private static List<ChildImage> readImages(DataInputStream in) throws IOException {
+    static void writeImages(DataOutputStream out, List<ChildImage> images) throws IOException {
+        out.writeByte(images.size());
+        for (ChildImage image : images) {
+            out.writeUTF(image.place());
+            out.writeUTF(image.version().identity());
+        }
+    }
+
+    static List<ChildImage> readImages(DataInputStream in) throws IOException {
         List<ChildImage> images = new ArrayList<>();
         for (int left = in.readUnsignedByte(); left > 0; left--) {
             images.add(new ChildImage(in.readUTF(), FileVersion.stored(in.readUTF(), "")));

@@ -251,6 +251,6 @@ public final class ChecksumLedger {
                 stale.put(server.id, ledger.copyWithinDisk(copy.stale));
             }
         }
-        return new StateExtension(ledger.copyWithinDisk(stored), stale, successions, ledger.switchedTo);
+        return new StateExtension(ledger.copyWithinDisk(stored), stale, successions, ledger.switchedTo, ledger.roster);
     }
 }

@@ -1,5 +1,6 @@
 package dev.lockstep.block.quorum.vote;
 
+import dev.lockstep.block.quorum.state.Roster;
 import dev.lockstep.block.RangeSet;
 import dev.lockstep.block.RangeSet.Run;
 import dev.lockstep.block.intent.WriteIntentFile;
@@ -50,6 +51,9 @@ public final class Ledger {
 
     /// The note on the image to which the disk has switched, as the state stores it.
     public volatile String switchedTo = "";
+
+    /// During a change of the members, it is already the new one.
+    public volatile Roster roster = Roster.NONE;
 
     private final RegionSet unsettled = new RegionSet();
     /// Offset n is that of a write up to 2^(n+1) writes ago, so that some are new and some are old.
@@ -536,7 +540,7 @@ public final class Ledger {
                 List.copyOf(excluded),
                 checks.extension(voters.stream()
                         .filter(it -> !it.isLeaving)
-                        .flatMap(it -> it.succession().stream())
+                        .flatMap(it -> it.succession(roster).stream())
                         .toList())));
     }
 }

@@ -65,8 +65,8 @@ public final class StateStore {
             List.of(),
             StateExtension.NONE);
 
-    /// The number of children in the record that was loaded.
-    private volatile int childrenBefore;
+    /// The number of members in the record that was loaded, or since their last change that enough files have stored.
+    public volatile int childrenBefore;
 
     private volatile boolean inUse = true;
     private volatile boolean isClosed;

@@ -1,5 +1,7 @@
 package dev.lockstep.block.quorum.vote;
 
+import java.util.stream.Stream;
+import dev.lockstep.block.quorum.state.Roster;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
@@ -53,7 +55,13 @@ public final class Voter extends Participant {
 
     public volatile List<ChildImage> former = List.of();
 
-    /// Whether the record already has the new child of a replacement in this child's place. Until that record is
+    /// Whether the child becomes a further member once it has been filled. Until then it counts for no threshold.
+    public volatile boolean isJoining;
+
+    /// Whether a start command may lack the child, so that the state has its definition.
+    public volatile boolean isAdded;
+
+    /// Whether the record already omits this child, which is being replaced or removed. Until that record is
     /// stored, this child is still the member.
     public volatile boolean isLeaving;
 
@@ -162,12 +170,18 @@ public final class Voter extends Participant {
     }
 
     /// Returns the child's part of the record, unless it was there from the beginning.
-    Optional<StateExtension.Succession> succession() {
-        Voter old = replaces;
-        return old == null && former.isEmpty()
+    Optional<StateExtension.Succession> succession(Roster roster) {
+        Voter old = isJoining && roster.joiningThreshold() != 0 ? this : replaces;
+        return old == null && former.isEmpty() && !isAdded
                 ? Optional.empty()
                 : Optional.of(new StateExtension.Succession(
                         id, old == null || old.isLeaving ? 0 : old.id, former, source.definition()));
+    }
+
+    /// Returns the images that have had the child's place, with its own as the last.
+    public List<ChildImage> imagesOfPlace() {
+        var own = new ChildImage(placeOf(source), image.version().withoutTime());
+        return Stream.concat(former.stream(), Stream.of(own)).toList();
     }
 
     public static String placeOf(ChildSource source) {
@@ -292,9 +306,9 @@ public final class Voter extends Participant {
         readNanos = before == 0 ? nanos : (3 * before + nanos) / 4;
     }
 
-    /// Whether the child is not the new one of a replacement in progress.
+    /// Whether the child is not the new one of a replacement or an addition in progress.
     public boolean isMember() {
-        return replaces == null;
+        return replaces == null && !isJoining;
     }
 
     @Override

@@ -2,6 +2,7 @@ package dev.lockstep.block.quorum.vote;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
+import java.util.concurrent.atomic.AtomicInteger;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.file.ImageSite;
 import dev.lockstep.block.quorum.state.HostStates;
@@ -21,7 +22,7 @@ class StateStoreTest {
         var server = new ServerState(new HostStates(List.of()), null, it -> it);
         Ledger ledger = new Ledger(server);
         ledger.setChildren(List.of(voter));
-        var settings = new Settings(1, true, false, true, Duration.ofMinutes(1), true, null);
+        var settings = new Settings(new AtomicInteger(1), true, false, true, Duration.ofMinutes(1), true, null);
         var store = new StateStore(settings, ledger, new ChecksumTable(settings, ledger), server);
         ImageSite site = LocalSite.named(directory.resolve("state"), directory);
         StateCopy old = new StateCopy(site, "a");
