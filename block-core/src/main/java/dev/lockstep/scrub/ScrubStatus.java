@@ -4,7 +4,7 @@ import org.jspecify.annotations.Nullable;
 
 /// The last complete comparison of a disk's copies, by a scrub or by `verify`, and the scrub that is under way.
 ///
-/// @param ageSeconds the time since it ended; null if there has been none
+/// @param ageSeconds the time since the last one ended; null if there has been none
 /// @param repairedBytes how much it has rewritten
 /// @param differingBytes how much is known to be damaged or different, and has not been repaired
 /// @param progressBytes the offset that the scrub under way has reached; 0 if there is none

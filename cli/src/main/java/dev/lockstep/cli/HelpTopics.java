@@ -28,7 +28,8 @@ final class HelpTopics {
             new Section(
                     NODES, "Peers", "listen peer peer-monitor secondary secondary-monitor node member min-replicas"),
             new Section(NODES, "Clients", "export vhost-user-blk client-timeout"),
-            new Section(NODES, "Replication", "mode sync auto-resync resync-rate verify-every keep-diverged force"),
+            new Section(NODES, "Replication", "mode sync auto-resync resync-rate keep-diverged force"),
+            new Section(NODES, "Scrubs", "scrub-interval scrub-rate verify-every"),
             new Section(NODES, "Checkpoints", "checkpoint-every buffers buffer-limit durable on-full-buffers"),
             new Section(
                     NODES,

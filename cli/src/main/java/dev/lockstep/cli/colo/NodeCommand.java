@@ -1,5 +1,6 @@
 package dev.lockstep.cli.colo;
 
+import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cli.common.Converters;
 import dev.lockstep.colo.node.NodeOptions;
 import dev.lockstep.colo.node.ReplicaNode;
@@ -68,8 +69,7 @@ final class NodeCommand implements Callable<Integer> {
             paramLabel = "TIME",
             converter = Converters.Interval.class,
             description =
-                    "As the primary, compare all copies in the background this often, at a limited rate: seconds, or a"
-                            + " number with m, h or d. The status reports differences; `colo verify --repair` corrects them. Default: never.")
+                    "In place of --scrub-interval: the pause between scrubs that report an outvoted copy, and do not rewrite it.")
     private @Nullable Duration verifyEvery;
 
     @Mixin
@@ -92,7 +92,9 @@ final class NodeCommand implements Callable<Integer> {
 
     private void addTo(NodeOptions.Builder builder) {
         builder.primaryFollowsWriter(primaryFollowsWriter);
-
+        if (verifyEvery != null && spec.findOption("--scrub-interval").getValue() != null) {
+            throw new UsageError("--verify-every replaces --scrub-interval; remove one of them");
+        }
         Optional.ofNullable(verifyEvery).ifPresent(builder::verifyEvery);
         Optional.ofNullable(fenceDelay).ifPresent(builder::fenceDelay);
     }

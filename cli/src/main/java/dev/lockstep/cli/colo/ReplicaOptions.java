@@ -1,5 +1,6 @@
 package dev.lockstep.cli.colo;
 
+import dev.lockstep.cli.common.ScrubOptions;
 import dev.lockstep.block.encryption.EncryptionKey;
 import dev.lockstep.cli.common.Converters.Bytes;
 import dev.lockstep.cli.common.DiskArgument;
@@ -181,6 +182,9 @@ final class ReplicaOptions {
     private boolean insecure;
 
     @Mixin
+    private ScrubOptions scrub = new ScrubOptions();
+
+    @Mixin
     private PairTlsOptions tls = new PairTlsOptions();
 
     @Mixin
@@ -247,6 +251,7 @@ final class ReplicaOptions {
                 .onPeerLoss(onPeerLoss)
                 .ioTimeout(ioTimeout)
                 .resyncRate(resyncRate.count())
+                .scrub(scrub.settings())
                 .arbiter(arbiter())
                 .force(force)
                 .insecure(insecure)

@@ -1,5 +1,7 @@
 package dev.lockstep.cli.colo;
 
+import java.util.Optional;
+import dev.lockstep.cli.common.ScrubText;
 import dev.lockstep.cli.common.MonitorOption;
 import dev.lockstep.cli.common.ServerConfig;
 import dev.lockstep.colo.machine.State;
@@ -128,8 +130,11 @@ final class StatusCommand implements Callable<Integer> {
             line(text, "copied", SyncReport.text(sync));
         }
         integrity(text, status.path("integrity"));
+        long diskBytes = status.path("disks").valueStream().mapToLong(it -> it.path("sizeBytes").asLong()).sum();
+        Optional<String> scrub = ScrubText.of(status.path("scrub"), diskBytes);
+        scrub.ifPresent(it -> line(text, "scrub", it));
         JsonNode verification = status.path("verification");
-        if (verification.isObject()) {
+        if (verification.isObject() && (scrub.isEmpty() || verification.path("differingBytes").asLong() > 0)) {
             long differing = verification.path("differingBytes").asLong();
             line(
                     text,

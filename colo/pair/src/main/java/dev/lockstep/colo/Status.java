@@ -1,5 +1,6 @@
 package dev.lockstep.colo;
 
+import dev.lockstep.scrub.ScrubStatus;
 import dev.lockstep.block.checksum.Integrity;
 import dev.lockstep.colo.machine.BufferUse;
 import dev.lockstep.colo.machine.DiskState;
@@ -84,6 +85,7 @@ public record Status(
     ///     secondary, and before the first one
     /// @param replicas null for a pair
     /// @param integrity what the checksums have shown about this node's disk; null if it has none
+    /// @param scrub the last scrub and the one under way; null in a cluster, which reports them for the volume
     public record Health(
             Mode mode,
             DiskState disk,
@@ -96,7 +98,8 @@ public record Status(
             @Nullable String pairId,
             @Nullable Verification verification,
             @Nullable Replicas replicas,
-            @Nullable Integrity integrity) {}
+            @Nullable Integrity integrity,
+@Nullable ScrubStatus scrub) {}
 
     /// The members of a volume that has a membership record, or is configured to get one.
     ///
@@ -138,7 +141,7 @@ public record Status(
             @Nullable SyncProgress sync,
             @Nullable String error) {}
 
-    /// The result of a comparison of the copies, by `--verify-every` or `colo verify`, or of the unchecked ranges.
+    /// The result of a comparison of the copies, by a scrub or `colo verify`, or of the unchecked ranges.
     ///
     /// @param ageSeconds the time since that result
     /// @param differingBytes at least how much differed and was not repaired
@@ -247,6 +250,7 @@ public record Status(
         json.set("hook", health.hook() == null ? null : Json.of(health.hook()));
         json.set("verification", health.verification() == null ? null : Json.of(health.verification()));
         json.set("integrity", health.integrity() == null ? null : Json.of(health.integrity()));
+        json.set("scrub", health.scrub() == null ? null : Json.of(health.scrub()));
         if (health.replicas() != null) {
             json.setAll(Json.of(health.replicas()));
         }

@@ -88,7 +88,7 @@ class ColoMonitorTest {
                         + "\"mode\":\"colo\",\"disk\":\"up-to-date\",\"connection\":\"connected\",\"arbiter\":null,"
                         + "\"outOfSyncBytes\":null,\"canServe\":null,\"pairId\":\"cd\","
                         + "\"clients\":{\"connections\":0,\"waitingRequests\":0,\"waitingFor\":null,\"owner\":false},"
-                        + "\"hook\":null,\"verification\":null,\"integrity\":null}",
+                        + "\"hook\":null,\"verification\":null,\"integrity\":null,\"scrub\":null}",
                 run("colo-status", "{}"));
     }
 
@@ -246,7 +246,7 @@ class ColoMonitorTest {
                             "cd",
                             null,
                             null,
-                            null));
+                            null, null));
         }
 
         public long checkpoint() {

@@ -256,8 +256,7 @@ final class DataPath implements AutoCloseable {
                         options.clearInterval,
                         resyncRate,
                         rebuildLimit,
-                        backfillRate,
-                        options.verifyEvery),
+                        backfillRate),
                 actor::post,
                 monitor::report);
         created.pair().limitHold(options.clientTimeoutNanos);

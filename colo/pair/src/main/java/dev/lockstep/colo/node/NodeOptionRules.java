@@ -106,7 +106,6 @@ final class NodeOptionRules {
                 "--key-file needs `lockstep colo node` in sync or checkpoint mode; elsewhere, replicate a LUKS image with -f raw, and let the client decrypt it");
         check(options.ioTimeout.isPositive(), "--io-timeout must be greater than zero");
         check(options.resyncRate >= 0, "--resync-rate must not be negative");
-        check(options.verifyEvery == null || options.verifyEvery.isPositive(), "--verify-every must be positive");
         check(
                 given.heartbeatTimeout.compareTo(HEARTBEAT_TIMEOUT_MIN) >= 0,
                 "--heartbeat-timeout must be at least 0.5 seconds");

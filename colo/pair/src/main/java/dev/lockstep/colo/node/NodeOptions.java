@@ -2,6 +2,8 @@ package dev.lockstep.colo.node;
 
 import static dev.lockstep.colo.node.NodeOptionRules.required;
 
+import dev.lockstep.scrub.ScrubSettings;
+import dev.lockstep.colo.primary.PairScrub;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.encryption.EncryptionKey;
 import dev.lockstep.block.graph.Gate;
@@ -83,7 +85,7 @@ public final class NodeOptions {
     final Duration ioTimeout;
     final long resyncRate;
     final Duration clearInterval;
-    final @Nullable Duration verifyEvery;
+    final PairScrub.Settings scrub;
     final long clientTimeoutNanos;
     final boolean primaryFollowsWriter;
     final Map<Role, String> hooks;
@@ -118,7 +120,7 @@ public final class NodeOptions {
         ioTimeout = given.ioTimeout;
         resyncRate = given.resyncRate;
         clearInterval = given.clearInterval;
-        verifyEvery = given.verifyEvery;
+        scrub = given.scrub;
         primaryFollowsWriter = given.primaryFollowsWriter;
         hooks = Map.copyOf(given.hooks);
         hookTimeout = given.hookTimeout;
@@ -221,7 +223,7 @@ public final class NodeOptions {
         private boolean autoResync;
         private long resyncRate;
         private Duration clearInterval = Duration.ofSeconds(20);
-        private @Nullable Duration verifyEvery;
+        private PairScrub.Settings scrub = new PairScrub.Settings(ScrubSettings.MONTHLY, true);
         private Duration ioTimeout = IO_TIMEOUT_DEFAULT;
         Duration heartbeatTimeout = Duration.ofNanos(Timing.HEARTBEAT_TIMEOUT_NANOS);
         private Optional<Duration> clientTimeout = Optional.empty();
@@ -341,10 +343,19 @@ public final class NodeOptions {
             return this;
         }
 
-        /// Compares the in-sync copies in the background while the node is the primary, at up to 32 MiB/s, with this
-        /// pause between passes. Differences are reported, not repaired. By default nothing is compared.
+        /// Sets how often and how fast the primary compares and repairs the copies. The default is monthly.
+        public Builder scrub(ScrubSettings schedule) {
+            scrub = new PairScrub.Settings(schedule, true);
+            return this;
+        }
+
+        /// Sets the pause between two scrubs, in whole seconds, and lets them only report a copy that is outvoted.
         public Builder verifyEvery(Duration pause) {
-            this.verifyEvery = pause;
+            if (!pause.isPositive()) {
+                throw new IllegalArgumentException("--verify-every must be positive");
+            }
+            long seconds = Math.clamp(pause.toSeconds(), 1, ScrubSettings.INTERVAL_MAX.toSeconds());
+            scrub = new PairScrub.Settings(new ScrubSettings(seconds, scrub.schedule().bytesPerSecond()), false);
             return this;
         }
 

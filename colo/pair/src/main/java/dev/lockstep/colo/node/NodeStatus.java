@@ -1,5 +1,8 @@
 package dev.lockstep.colo.node;
 
+import java.util.stream.Stream;
+import java.util.Comparator;
+import dev.lockstep.scrub.ScrubStatus;
 import dev.lockstep.block.Urls;
 import dev.lockstep.block.checksum.Integrity;
 import dev.lockstep.colo.SecondaryOptions.Buffers;
@@ -25,7 +28,7 @@ import java.util.stream.IntStream;
 import org.jspecify.annotations.Nullable;
 
 /// Assembles the [Status] of a node. It never waits for I/O or for the peer.
-record NodeStatus(NodeOptions options, NodeExecutor executor, PairNodes nodes) {
+record NodeStatus(NodeOptions options, NodeExecutor executor, PairNodes nodes, @Nullable ScrubStatus scrub) {
     /// Returns how many milliseconds ago the peer was last heard; null if it never was.
     static @Nullable Long lastHeardMs(ReplicaState node) {
         return millisSince(node.heardNanos(), System.nanoTime());
@@ -116,15 +119,22 @@ record NodeStatus(NodeOptions options, NodeExecutor executor, PairNodes nodes) {
                         volume != null && volume.isOwner()),
                 executor.reporter().lastHook(),
                 node.record().map(it -> it.identity().pair().toString()).orElse(null),
-                Optional.ofNullable(path.primary())
-                        .flatMap(PrimaryExecutor::lastVerification)
-                        .map(NodeStatus::verification)
-                        .orElse(null),
+Optional.ofNullable(path.primary()).flatMap(this::verification).orElse(null),
                 members.replicas(integrity),
-                integrity);
+                integrity,
+ scrub);
     }
 
-    private static Status.Verification verification(VerifyResult result) {
+    /// Returns the later of the primary's own result and the last scrub's.
+    private Optional<Status.Verification> verification(PrimaryExecutor primary) {
+        Stream<Status.Verification> scrubbed = scrub == null || scrub.ageSeconds() == null
+                ? Stream.empty()
+                : Stream.of(new Status.Verification(scrub.ageSeconds(), scrub.differingBytes()));
+        return Stream.concat(primary.lastVerification().map(NodeStatus::aged).stream(), scrubbed)
+                .min(Comparator.comparingLong(Status.Verification::ageSeconds));
+    }
+
+    private static Status.Verification aged(VerifyResult result) {
         return new Status.Verification(
                 Math.max(0, result.completed().until(Instant.now()).toSeconds()), result.differingBytes());
     }

@@ -1,5 +1,6 @@
 package dev.lockstep.colo.node;
 
+import dev.lockstep.colo.primary.PairScrub;
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.Shutdown;
 import dev.lockstep.block.checksum.Integrity;
@@ -68,6 +69,9 @@ public final class ReplicaNode implements Side, MemberNode {
     private final PeerRequests peerRequests;
     private final NodeResync resyncs;
 
+    /// Null in a cluster, which schedules the scrubs of all its volumes.
+    private final @Nullable PairScrub scrub;
+
     private volatile @Nullable NbdUri targetExport;
     private volatile Address monitorAddress;
 
@@ -108,7 +112,15 @@ public final class ReplicaNode implements Side, MemberNode {
         if (options.listen != null) {
             monitor.offer(peerRequests);
         }
+        scrub = hosting == null ? startScrubs() : null;
         resources.add(monitor);
+    }
+
+    private PairScrub startScrubs() {
+        PairScrub started =
+                resources.add(new PairScrub(options.name, options.state, options.scrub, this::findPrimary, executor.peer()));
+        monitor.register(List.of(started.command()));
+        return started;
     }
 
     /// Starts a node, and returns when its export accepts clients. A node with the role primary returns
@@ -200,7 +212,7 @@ public final class ReplicaNode implements Side, MemberNode {
 
     @Override
     public Status status() {
-        return new NodeStatus(options, executor, nodes).of(peerRequests.primaryAddress(), targetExport, monitorAddress);
+        return new NodeStatus(options, executor, nodes, scrub == null ? null : scrub.status()).of(peerRequests.primaryAddress(), targetExport, monitorAddress);
     }
 
     @Override
@@ -259,7 +271,11 @@ public final class ReplicaNode implements Side, MemberNode {
     @Override
     public VerifyStep verify(VerifyRequest request) throws IOException {
         awaitRunningPair();
-        return primary().verify(request);
+        VerifyStep step = primary().verify(request);
+        if (scrub != null) {
+            scrub.countVerification(request.offset(), step);
+        }
+        return step;
     }
 
     @Override
@@ -391,11 +407,11 @@ public final class ReplicaNode implements Side, MemberNode {
     }
 
     private PrimaryExecutor primary() throws QmpException {
-        PrimaryExecutor primary = executor.path().primary();
-        if (primary == null || actor.node().role() == Role.SECONDARY) {
-            throw new QmpException("this node is the secondary; run the command on the primary");
-        }
-        return primary;
+        return findPrimary().orElseThrow(() -> new QmpException("this node is the secondary; run the command on the primary"));
+    }
+
+    private Optional<PrimaryExecutor> findPrimary() {
+        return Optional.ofNullable(executor.path().primary()).filter(_ -> actor.node().role() != Role.SECONDARY);
     }
 
     @Override

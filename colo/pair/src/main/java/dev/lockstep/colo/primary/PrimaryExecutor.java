@@ -58,14 +58,12 @@ public final class PrimaryExecutor implements AutoCloseable {
     ///     without a write. The next write to it then costs a sync. Members sweep twice in an interval
     /// @param resyncRate supplies the limit of all resyncs together in bytes per second; 0 for none
     /// @param rebuildLimit a further limit for the data that resyncs send; null for none
-    /// @param verifyEvery the pause between background verifications; null for none
     public record Settings(
             Duration ioTimeout,
             Duration clearInterval,
             LongSupplier resyncRate,
             @Nullable ThrottleGroup rebuildLimit,
-            BackfillRate backfillRate,
-            @Nullable Duration verifyEvery) {}
+            BackfillRate backfillRate) {}
 
     private final PairNodes nodes;
     private final GuestGate guest;
@@ -101,7 +99,7 @@ public final class PrimaryExecutor implements AutoCloseable {
         pair = new PairDevice(disk, new Failures());
         watchWrites();
         sessions = new PeerSessions(pair, nodes, peers, settings, post);
-        verifier = new Verifier(pair, nodes.pair(), settings.verifyEvery(), sessions::openScrub, reports);
+        verifier = new Verifier(pair, nodes.pair(), sessions::openScrub, reports);
         disk.snapshots().ifPresent(it -> verifier.includeSnapshots(new JournalledVerification(pair, it, peers)));
         backfill = Loop.startAfter(
                 ChecksumBackfill.POLL_INTERVAL,
@@ -156,7 +154,16 @@ public final class PrimaryExecutor implements AutoCloseable {
         return verifier.verify(request);
     }
 
-    /// Returns the result of this primary's last verification of the whole disk, requested or in the background.
+    /// Runs a step of a scrub.
+    VerifyStep compare(VerifyRequest request) throws BlockException {
+        return verifier.compare(request);
+    }
+
+    int memberCount() {
+        return verifier.memberCount();
+    }
+
+    /// Returns the result of this primary's last requested verification of the whole disk, or a later difference.
     public Optional<VerifyResult> lastVerification() {
         return verifier.last();
     }

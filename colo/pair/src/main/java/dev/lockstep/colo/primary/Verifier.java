@@ -1,5 +1,6 @@
 package dev.lockstep.colo.primary;
 
+import dev.lockstep.scrub.ScrubRecord.Pass;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.checksum.BlockVerdict.Voters;
 import dev.lockstep.block.graph.Gate;
@@ -25,23 +26,9 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// Runs a primary's verifications, on request and in the background, and reports their results. Thread-safe.
-///
-/// A background pass overwrites no readable block, and reads at most 32 MiB/s from each disk. It pauses while the
-/// volume has peers and none is in sync.
+/// Runs the steps of a primary's verifications, and reports their results. Thread-safe.
 final class Verifier {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
-
-    private static final long SPAN_BYTES = 16 << 20;
-
-    /// The pause of a background pass after each [#SPAN_BYTES] of data.
-    private static final Duration SPAN_PAUSE = Duration.ofMillis(500);
-
-    private static final Duration RETRY_PAUSE = Duration.ofSeconds(10);
-
-    /// The longest wait for the first pass. The time of the last one is not stored, so a primary that never lasts a
-    /// whole interval would otherwise never verify.
-    private static final Duration FIRST_PAUSE = Duration.ofMinutes(10);
 
     private final PairDevice pair;
     private final String quorum;
@@ -58,27 +45,16 @@ final class Verifier {
     private final Semaphore stepping = new Semaphore(1, true);
 
     private final AtomicReference<Pass> requested = new AtomicReference<>(Pass.NEW);
-    private final @Nullable Loop background;
-
-    /// Used only by the background thread.
-    private Pass scheduled = Pass.NEW;
 
     private volatile Optional<Membership> membership = Optional.empty();
     private volatile @Nullable VerifyResult last;
     private volatile @Nullable JournalledVerification journalled;
 
-    /// A pass over the disk from its start up to an offset.
-    private record Pass(long endBytes, long differingBytes) {
-        static final Pass NEW = new Pass(0, 0);
-    }
-
     /// @param quorum the name of the device's node
-    /// @param interval the pause between background passes; null for none
     /// @param openScrub opens a peer's `ScrubDevice`, and returns the task that closes it
     Verifier(
             PairDevice pair,
             String quorum,
-            @Nullable Duration interval,
             Function<AttachedPeer, Runnable> openScrub,
             Consumer<QuorumEvent> reports) {
         this.openScrub = openScrub;
@@ -87,13 +63,6 @@ final class Verifier {
         this.pair = pair;
         this.quorum = quorum;
         this.reports = reports;
-        background = interval == null
-                ? null
-                : Loop.startAfter(shorter(interval, FIRST_PAUSE), "colo-verify", LOG, () -> continuePass(interval));
-    }
-
-    private static Duration shorter(Duration one, Duration other) {
-        return Collections.min(List.of(one, other));
     }
 
     /// Includes the members' snapshots, if the volume has had any.
@@ -113,45 +82,22 @@ final class Verifier {
 
     /// Runs one step. Consecutive steps from offset 0 make up a pass.
     VerifyStep verify(VerifyRequest request) throws BlockException {
-
         VerifyStep step = compare(request);
         Pass before = request.offset() == 0 ? Pass.NEW : requested.get();
-        if (before.endBytes == request.offset()) {
+        if (before.endBytes() == request.offset()) {
             requested.set(extend(before, step));
         }
         return step;
     }
 
-    private Duration continuePass(Duration interval) {
-        try {
-            VerifyStep step =
-                    compare(new VerifyRequest(scheduled.endBytes, false, Voters.ALL, Optional.empty(), SPAN_BYTES));
-            long differing = scheduled.differingBytes + step.differingBytes();
-            scheduled = extend(scheduled, step);
-            if (step.verified().endBytes() < step.verified().diskBytes()) {
-                return SPAN_PAUSE;
-            }
-            if (differing > 0) {
-                LOG.warn(
-                        "{}: the copies differ in {} bytes; run `lockstep colo verify` to list the ranges",
-                        quorum,
-                        differing);
-            }
-            return interval;
-        } catch (BlockException e) {
-            LOG.debug("the background verification is paused: {}", e.getMessage());
-            return shorter(interval, RETRY_PAUSE);
-        }
-    }
-
     /// Adds a result to a pass. A complete pass is published, and a new one is returned.
     private Pass extend(Pass pass, VerifyStep step) {
         Side.Verified verified = step.verified();
-        long differing = pass.differingBytes + step.differingBytes();
+        Pass extended = pass.plus(verified.endBytes(), step.repairedBytes(), step.differingBytes(), List.of());
         if (verified.endBytes() < verified.diskBytes()) {
-            return new Pass(verified.endBytes(), differing);
+            return extended;
         }
-        last = new VerifyResult(Instant.now(), differing);
+        last = new VerifyResult(Instant.now(), extended.differingBytes());
         return Pass.NEW;
     }
 
@@ -161,7 +107,7 @@ final class Verifier {
         return 2 * (peers.size() + 1) > memberCount();
     }
 
-    private int memberCount() {
+    int memberCount() {
         return membership.map(it -> it.members().size()).orElse(2);
     }
 
@@ -221,7 +167,8 @@ final class Verifier {
         }
     }
 
-    private VerifyStep compare(VerifyRequest request) throws BlockException {
+    /// Runs a step that belongs to no requested pass.
+    VerifyStep compare(VerifyRequest request) throws BlockException {
         return withPeers(peers -> compare(request, peers));
     }
 
@@ -278,14 +225,11 @@ final class Verifier {
         }
     }
 
-    /// Ends the background passes, and waits for a repair that is being written to the primary's disk.
+    /// Rejects further repairs, and waits for a repair that is being written to the primary's disk.
     void stop() {
         for (Gate edge : List.of(repairs, journalledRepairs)) {
             edge.fail(new BlockException(BlockException.Kind.GONE, "this node is no longer the primary"));
             edge.drain();
-        }
-        if (background != null) {
-            background.stop();
         }
     }
 }

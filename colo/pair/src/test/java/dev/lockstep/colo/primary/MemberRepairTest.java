@@ -80,7 +80,7 @@ class MemberRepairTest {
     }
 
     private Verifier verifier() {
-        Verifier verifier = new Verifier(volume.device, "vm", null, _ -> () -> {}, events::add);
+        Verifier verifier = new Verifier(volume.device, "vm", _ -> () -> {}, events::add);
         verifier.setMembership(membership("a", "b", "c"));
         return verifier;
     }
@@ -240,20 +240,6 @@ class MemberRepairTest {
         verifier.stop();
         assertThrows(BlockException.class, () -> scrub(verifier));
         assertArrayEquals(before, volume.a.bytes());
-    }
-
-    @Test
-    void the_background_verification_reports_and_does_not_repair() throws BlockException {
-        fill();
-        volume.b.scribble(0, BLOCK);
-        Verifier verifier = new Verifier(volume.device, "vm", Duration.ofMillis(20), _ -> () -> {}, events::add);
-        try {
-            verifier.setMembership(membership("a", "b", "c"));
-            await().until(() -> events.size() >= 2);
-            assertEquals(BLOCK, verifier.last().orElseThrow().differingBytes());
-        } finally {
-            verifier.stop();
-        }
     }
 
     @Test
