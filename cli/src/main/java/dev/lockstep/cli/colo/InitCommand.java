@@ -1,23 +1,26 @@
 package dev.lockstep.cli.colo;
 
-import static dev.lockstep.cli.common.OptionFile.quote;
+import static dev.lockstep.cli.server.ServiceFiles.FIRST_PORT;
+import static dev.lockstep.cli.server.ServiceFiles.line;
+import static dev.lockstep.cluster.setup.SystemServices.CLIENT_GROUP;
 
 import dev.lockstep.block.text.ShellWords;
 import dev.lockstep.cli.common.MemberArgument;
+import dev.lockstep.cli.common.ScrubOptions;
 import dev.lockstep.cli.common.ServerConfig;
 import dev.lockstep.cli.common.UsageError;
+import dev.lockstep.cli.server.ServiceFiles;
+import dev.lockstep.cli.server.StorageDropIn;
+import dev.lockstep.cluster.setup.SystemServices;
 import dev.lockstep.colo.Disks.Disk;
 import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.Membership;
 import java.io.IOException;
 import java.nio.file.Files;
-import java.nio.file.LinkOption;
 import java.nio.file.Path;
 import java.nio.file.attribute.PosixFilePermissions;
-import java.security.SecureRandom;
 import java.util.ArrayList;
 import java.util.HashSet;
-import java.util.HexFormat;
 import java.util.List;
 import java.util.Locale;
 import java.util.Set;
@@ -25,10 +28,10 @@ import java.util.concurrent.Callable;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import java.util.stream.Collectors;
-import java.util.stream.IntStream;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Command;
+import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Option;
 import picocli.CommandLine.Parameters;
 
@@ -46,7 +49,6 @@ import picocli.CommandLine.Parameters;
         },
         footer = {"", "Example:", "  lockstep colo init --name vm1 --disk /dev/vg0/vm1 alpha bravo"})
 final class InitCommand implements Callable<Integer> {
-    private static final Pattern NAME = Pattern.compile("[A-Za-z][A-Za-z0-9._-]{0,30}");
     private static final Pattern HOST_NAME = Pattern.compile("\\w[\\w.-]*");
     private static final Pattern IPV4 = Pattern.compile("[0-9.]+");
     private static final Pattern IPV6 = Pattern.compile("\\[?([\\p{XDigit}.]*:[\\p{XDigit}.]*:[\\p{XDigit}:.]*)]?");
@@ -54,20 +56,11 @@ final class InitCommand implements Callable<Integer> {
     /// An image that is not a path, such as `rbd:pool/image`.
     private static final Pattern PROTOCOL = Pattern.compile("(?s)[\\w+]+:.*");
 
-    private static final Path SERVICE_DATA = Path.of("/var/lib/lockstep");
-    private static final Path SERVICE_SOCKETS = Path.of("/run/lockstep");
-    private static final String CLIENT_GROUP = "lockstep-clients";
-    private static final int FIRST_PORT = MemberArgument.DEFAULT_PORT;
-
-    private static final int PORTS = 3;
-    private static final int PORT_MAX = 65_535;
-    private static final int KEY_BYTES = 32;
-
     @Option(
             names = "--name",
             required = true,
             paramLabel = "NAME",
-            description = "The pair's name: a letter, then up to 30 letters, digits, '.', '_' and '-'.")
+            description = "The pair's name: " + ServiceFiles.NAME_HELP + ".")
     private String name = "";
 
     @Option(
@@ -95,7 +88,7 @@ final class InitCommand implements Callable<Integer> {
             names = "--port",
             paramLabel = "PORT",
             description = "The first of three ports: replication, monitor, and the local status page. Default: the"
-                    + " first three from " + FIRST_PORT + " on that no pair in DIR uses.")
+                    + " first three from " + FIRST_PORT + " on that no pair or quorum in DIR uses.")
     private @Nullable Integer port;
 
     @Option(
@@ -118,9 +111,11 @@ final class InitCommand implements Callable<Integer> {
     @Option(
             names = "--dir",
             paramLabel = "DIR",
-            description = "The configuration directory, on both hosts. Default: $LOCKSTEP_CONFIG_DIR or"
-                    + " /etc/lockstep if it exists, or else the current directory.")
+            description = "The configuration directory, on both hosts. " + ServiceFiles.DIRECTORY_HELP)
     private @Nullable Path chosenDirectory;
+
+    @Mixin
+    private ScrubOptions scrub = new ScrubOptions();
 
     @Parameters(index = "0", paramLabel = "HOST_A", description = "The name or IP address of this host.")
     private String hostA = "";
@@ -133,24 +128,17 @@ final class InitCommand implements Callable<Integer> {
     private List<String> others = new ArrayList<>();
 
     @Override
-    public Integer call() throws IOException {
+    public Integer call() throws IOException, InterruptedException {
         checkArguments();
         Path directory = directory();
-        Path peerDirectory = directory.resolve(name + ".peer");
-        for (String suffix : List.of(ServerConfig.PAIR_SUFFIX, ".psk", ".conf", ".peer")) {
-            if (Files.exists(directory.resolve(name + suffix), LinkOption.NOFOLLOW_LINKS)) {
-                throw new IOException("cannot create the pair '%s': %s exists; choose another name, or remove the file"
-                        .formatted(name, directory.resolve(name + suffix)));
-            }
-        }
-        int first = port == null ? freePorts(directory) : port;
+        Path peerDirectory = files().file(".peer");
+        files().requireUnused("pair");
+        int first = port == null ? files().freePorts() : port;
         String own = options(hostA, disks, first);
         List<String> theirs = others.stream()
                 .map(other -> options(other, disksOf(other), first))
                 .toList();
-        byte[] random = new byte[KEY_BYTES];
-        new SecureRandom().nextBytes(random);
-        String key = name + ":" + HexFormat.of().formatHex(random) + "\n";
+        String key = files().newKey();
         Files.createDirectories(directory);
         // No service of this host needs the second copy of the key.
         Files.createDirectory(
@@ -159,15 +147,16 @@ final class InitCommand implements Callable<Integer> {
             write(Files.createDirectories(directoryOf(other, peerDirectory)), theirs.get(others.indexOf(other)), key);
         }
         write(directory, own, key);
+        if (hasDropIn()) {
+            boolean _ = new StorageDropIn(unit()).cover(protectedImages());
+            SystemServices.run("systemctl", "daemon-reload");
+        }
         printSteps(peerDirectory, first);
         return 0;
     }
 
     private void checkArguments() {
-        if (!NAME.matcher(name).matches()) {
-            throw new UsageError("--name '%s' is invalid: use a letter, then up to 30 letters, digits, '.', '_' and '-'"
-                    .formatted(name));
-        }
+        files().check("--name", port);
         Set<String> distinct = new HashSet<>();
         for (String each : hosts()) {
             if (!distinct.add(host(each).toLowerCase(Locale.ROOT))) {
@@ -190,9 +179,6 @@ final class InitCommand implements Callable<Integer> {
         if (!List.of(0, disks.size(), disks.size() * others.size()).contains(peerDisks.size())) {
             throw new UsageError("pass --peer-disk once for each --disk, %sor not at all"
                     .formatted(isPair() ? "" : "once for each --disk and each other host, "));
-        }
-        if (port != null && (port < 1 || port > PORT_MAX - PORTS + 1)) {
-            throw new UsageError("--port must be between 1 and %d".formatted(PORT_MAX - PORTS + 1));
         }
     }
 
@@ -222,16 +208,16 @@ final class InitCommand implements Callable<Integer> {
         return UsageError.checked(() -> MemberArgument.parse(host(host), port));
     }
 
-    private Path directory() {
-        Path usual = Files.isDirectory(ServerConfig.directory()) ? ServerConfig.directory() : Path.of("");
-        return (chosenDirectory == null ? usual : chosenDirectory)
-                .toAbsolutePath()
-                .normalize();
+    private ServiceFiles files() {
+        return ServiceFiles.in(chosenDirectory, name);
     }
 
-    /// Returns whether the nodes will run as the packaged systemd service.
+    private Path directory() {
+        return files().directory();
+    }
+
     private boolean isService() {
-        return directory().equals(ServerConfig.SYSTEM_DIRECTORY);
+        return files().isService();
     }
 
     /// Returns a host as it is written before `:PORT`.
@@ -245,24 +231,6 @@ final class InitCommand implements Callable<Integer> {
                     "'%s' is not a host name or an IP address; to choose ports, use --port".formatted(text));
         }
         return text;
-    }
-
-    private static int freePorts(Path directory) throws IOException {
-        Set<String> used = new HashSet<>();
-        for (Path file : ServerConfig.pairFiles(directory)) {
-            ServerConfig config = ServerConfig.read(file);
-            for (String option : List.of("--listen", "--monitor", "--metrics")) {
-                used.add(String.valueOf(config.get(option)).replaceFirst(".*:", ""));
-            }
-            for (Member member : config.members()) {
-                Stream.of(member.listen(), member.monitor())
-                        .forEach(address -> used.add(address.replaceFirst(".*:", "")));
-            }
-        }
-        return IntStream.iterate(FIRST_PORT, first -> first + PORTS)
-                .filter(first -> IntStream.range(first, first + PORTS).noneMatch(each -> used.contains("" + each)))
-                .findFirst()
-                .orElseThrow();
     }
 
     /// Returns the configuration file of the node on the host `self`.
@@ -280,7 +248,7 @@ final class InitCommand implements Callable<Integer> {
             lines.add(line("format", format == null ? "raw" : format));
         }
         if (!isFile(images.getFirst())) {
-            lines.add(line("state", (isService() ? SERVICE_DATA : directory()).resolve(name + ".state")));
+            lines.add(line("state", files().stateFile(".state")));
         }
         lines.add(line("export", "unix:" + socket()));
         if (isService() && !vm) {
@@ -308,6 +276,7 @@ final class InitCommand implements Callable<Integer> {
                             ? line("on-peer-loss", minReplicas == 1 ? "continue" : "stop")
                             : line("min-replicas", minReplicas));
         }
+        scrub.given().forEach((key, value) -> lines.add(line(key, value)));
         lines.add(line("tls-psk", directory().resolve(name + ".psk")));
         lines.add(line("tls-username", name));
         if (arbiter != null) {
@@ -325,7 +294,7 @@ final class InitCommand implements Callable<Integer> {
     }
 
     private Path socket() {
-        return (isService() ? SERVICE_SOCKETS : directory()).resolve(name + ".sock");
+        return files().socket(".sock");
     }
 
     /// Returns the value of a `disk` line.
@@ -349,26 +318,41 @@ final class InitCommand implements Callable<Integer> {
         return image.startsWith("/") && !image.startsWith("/dev/");
     }
 
-    static String line(String key, Object value) {
-        return key + " = " + quote(value);
-    }
-
     private void write(Path target, String options, String key) throws IOException {
-        create(target.resolve(name + ".psk"), key);
-        create(target.resolve(name + ServerConfig.PAIR_SUFFIX), options);
+        files().create(target.resolve(name + ".psk"), key);
+        files().create(target.resolve(name + ServerConfig.PAIR_SUFFIX), options);
         if (isService() && !vm) {
-            create(target.resolve(name + ".conf"), "COMMAND=\"colo node --config %s\"\n".formatted(config()));
+            files().create(target.resolve(name + ".conf"), files().unitCommand("colo node", ServerConfig.PAIR_SUFFIX));
         }
     }
 
-    /// Creates a private file. The options are private too, because a disk's name or a hook may contain a secret.
-    private void create(Path file, String text) throws IOException {
-        // In /etc/lockstep the files inherit the service's group.
-        var permissions = PosixFilePermissions.fromString(isService() ? "rw-r-----" : "rw-------");
-        Files.createFile(file, PosixFilePermissions.asFileAttribute(permissions));
-        // The umask must not hide the file from the service.
-        Files.setPosixFilePermissions(file, permissions);
-        Files.writeString(file, text);
+    /// Returns the images of all hosts that the unit's sandbox would protect.
+    private List<Path> protectedImages() {
+        return Stream.concat(disks.stream(), peerDisks.stream())
+                .map(InitCommand::image)
+                .filter(InitCommand::isFile)
+                .map(Path::of)
+                .filter(it -> isService() && !it.startsWith(SystemServices.DATA))
+                .toList();
+    }
+
+    private boolean hasDropIn() {
+        return !protectedImages().isEmpty() && SystemServices.isConfigurable();
+    }
+
+    /// Returns the commands that copy the files of another host there.
+    private String copyCommands(String other, Path peerDirectory) {
+        String files = "scp -p %s/* %s"
+                .formatted(
+                        ShellWords.quoted(directoryOf(other, peerDirectory)),
+                        ShellWords.quoted(host(other) + ":" + directory() + "/"));
+        return hasDropIn()
+                ? "%s\n     scp -pr %s %s"
+                        .formatted(
+                                files,
+                                new StorageDropIn(unit()).directory(),
+                                ShellWords.quoted(host(other) + ":" + SystemServices.UNITS + "/"))
+                : files;
     }
 
     private String config() {
@@ -398,7 +382,7 @@ final class InitCommand implements Callable<Integer> {
     }
 
     private void printSteps(Path peerDirectory, int first) {
-        String pair = directory().equals(ServerConfig.directory()) ? name : "--config " + config();
+        String pair = files().selector(ServerConfig.PAIR_SUFFIX);
         System.out.printf(
                 """
                 Wrote the configuration of %1$s to %3$s, and that of %2$s to %4$s.
@@ -420,12 +404,7 @@ final class InitCommand implements Callable<Integer> {
                 String.join(", ", others),
                 directory(),
                 peerDirectory,
-                others.stream()
-                        .map(other -> "scp -p %s/* %s"
-                                .formatted(
-                                        ShellWords.quoted(directoryOf(other, peerDirectory)),
-                                        ShellWords.quoted(host(other) + ":" + directory() + "/")))
-                        .collect(Collectors.joining("\n     ")),
+                others.stream().map(other -> copyCommands(other, peerDirectory)).collect(Collectors.joining("\n     ")),
                 startCommand(),
                 pair,
                 vm
@@ -453,12 +432,7 @@ final class InitCommand implements Callable<Integer> {
                     .map(InitCommand::image)
                     .filter(InitCommand::isFile)
                     .forEach(image -> System.out.printf(
-                            "The user lockstep must be able to write %s and its directory.%s%n",
-                            image,
-                            Path.of(image).startsWith(SERVICE_DATA)
-                                    ? ""
-                                    : " Add the directory to ReadWritePaths with 'systemctl edit %s'."
-                                            .formatted(unit())));
+                            "The user lockstep must be able to write %s and its directory.%n", image));
         }
     }
 }

@@ -4,6 +4,7 @@ import dev.lockstep.cli.common.MemberArgument;
 import dev.lockstep.cli.common.MonitorOption;
 import dev.lockstep.cli.common.ServerConfig;
 import dev.lockstep.cli.common.UsageError;
+import dev.lockstep.cli.server.ServiceFiles;
 import dev.lockstep.colo.machine.Member;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
@@ -61,7 +62,7 @@ final class MemberAddCommand implements Callable<Integer> {
                         each.path("name").asString(),
                         each.path("listen").asString(),
                         each.path("address").asString());
-                lines.add(InitCommand.line("member", MemberArgument.format(listed)));
+                lines.add(ServiceFiles.line("member", MemberArgument.format(listed)));
             }
             lines.forEach(System.out::println);
             System.err.printf(

@@ -1,6 +1,7 @@
 package dev.lockstep.cli.colo;
 
 import dev.lockstep.cli.server.Reachable;
+import dev.lockstep.cli.server.ServiceFiles;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.IpFamilies;
 import java.io.IOException;
@@ -39,7 +40,7 @@ final class PairWildcard {
                 && peer instanceof Address.Tcp other)) {
             return given;
         }
-        String self = config == null ? null : initializedHost(config, InitCommand.line(key, given));
+        String self = config == null ? null : initializedHost(config, ServiceFiles.line(key, given));
         String needsIpv6 = isIpv6Only(other.host()) ? other.host() : self != null && isIpv6Only(self) ? self : null;
         if (needsIpv6 == null) {
             return given;

@@ -3,6 +3,7 @@ package dev.lockstep.cli.common;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.call.Connection;
 import dev.lockstep.nbd.Address;
+import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpClient;
 import java.io.IOException;
 import java.util.List;
@@ -12,6 +13,7 @@ import picocli.CommandLine;
 import picocli.CommandLine.Model.CommandSpec;
 import picocli.CommandLine.Model.PositionalParamSpec;
 import picocli.CommandLine.Option;
+import tools.jackson.databind.JsonNode;
 
 /// The monitor that a control command connects to, which may be chosen by the name of a pair.
 public final class MonitorOption extends MonitorClientOptions {
@@ -23,7 +25,7 @@ public final class MonitorOption extends MonitorClientOptions {
     @Option(
             names = PAIR,
             paramLabel = "NAME",
-            description = "Use the configuration of this pair in /etc/lockstep, or in $LOCKSTEP_CONFIG_DIR."
+            description = "Use the configuration of this pair or quorum in /etc/lockstep, or in $LOCKSTEP_CONFIG_DIR."
                     + " 'lockstep colo', 'lockstep vm' and 'lockstep top' also accept NAME as an argument.")
     private @Nullable String pair;
 
@@ -75,10 +77,16 @@ public final class MonitorOption extends MonitorClientOptions {
         return QmpClient.connect(given, CONNECT_TIMEOUT, tls(given), new QmpClient.Listener() {});
     }
 
-    /// Returns the monitor of the host that is the primary of `--volume`, or [#address] without that option.
+    /// Returns the monitor of the host that is the primary of `--volume` or the server of a named quorum, or else
+    /// [#address].
     public Address volumePrimary() throws IOException, InterruptedException {
         Address given = address();
-        if (volume == null) {
+        ServerConfig file = config();
+        if (file != null && file.isOfQuorum()) {
+            JsonNode quorum = execute("quorum-status", Json.object()).path(0);
+            boolean isHere = quorum.path("server").asString().equals(file.get("--node"));
+            return isHere ? given : Address.parse(quorum.path("server-monitor").asString());
+        } else if (volume == null) {
             return given;
         }
         try (QmpClient host = connectToHost()) {
@@ -113,7 +121,7 @@ public final class MonitorOption extends MonitorClientOptions {
         if (super.config() != null) {
             throw new UsageError("pass either the name of a pair or --config, not both");
         }
-        return ServerConfig.ofPair(ServerConfig.directory(), pair);
+        return ServerConfig.named(ServerConfig.directory(), pair);
     }
 
     @Override

@@ -28,6 +28,12 @@ public final class ServerConfig {
     /// The file name extension of a pair's configuration.
     public static final String PAIR_SUFFIX = ".pair";
 
+    /// The file name extension of a named quorum's configuration. The state file of an image has it too.
+    public static final String QUORUM_SUFFIX = ".quorum";
+
+    /// The state file of an image is empty, or larger than this.
+    private static final long QUORUM_BYTES_MAX = 256 << 10;
+
     private static final Set<String> KEYS = Set.of(
             "--name",
             "--listen",
@@ -80,10 +86,12 @@ public final class ServerConfig {
         }
         for (String file : values.getOrDefault(OptionFile.OPTION, List.of())) {
             OptionFile.select(workingDirectory.resolve(file), KEYS)
-                    .forEach((key, all) -> values.computeIfAbsent(key, _ -> new ArrayList<>()).addAll(all));
+                    .forEach((key, all) ->
+                            values.computeIfAbsent(key, _ -> new ArrayList<>()).addAll(all));
         }
         for (String key : List.of(OptionFile.OPTION, "--tls-psk", "--tls-certificates")) {
-            values.getOrDefault(key, new ArrayList<>()).replaceAll(path -> workingDirectory.resolve(path).toString());
+            values.getOrDefault(key, new ArrayList<>())
+                    .replaceAll(path -> workingDirectory.resolve(path).toString());
         }
         return new ServerConfig(source, values);
     }
@@ -96,21 +104,34 @@ public final class ServerConfig {
 
     /// Returns the `*.pair` files in a directory, sorted; nothing if the directory does not exist.
     public static List<Path> pairFiles(Path directory) throws IOException {
+        return files(directory, PAIR_SUFFIX);
+    }
+
+    /// Returns the configurations of the named quorums in a directory, as [#pairFiles] does.
+    public static List<Path> quorumFiles(Path directory) throws IOException {
+        return files(directory, QUORUM_SUFFIX).stream()
+                .filter(it -> it.toFile().length() > 0 && it.toFile().length() < QUORUM_BYTES_MAX)
+                .toList();
+    }
+
+    private static List<Path> files(Path directory, String suffix) throws IOException {
         if (!Files.isDirectory(directory)) {
             return List.of();
         }
         try (Stream<Path> files = Files.list(directory)) {
-            return files.filter(file -> file.toString().endsWith(PAIR_SUFFIX))
+            return files.filter(file -> file.toString().endsWith(suffix))
                     .sorted()
                     .toList();
         }
     }
 
-    /// Reads `NAME.pair`, or else the only file that has `name = NAME`.
-    static ServerConfig ofPair(Path directory, String name) throws IOException {
+    /// Reads `NAME.pair` or `NAME.quorum`, or else the only file of a pair that has `name = NAME`.
+    public static ServerConfig named(Path directory, String name) throws IOException {
         Path file = directory.resolve(name + PAIR_SUFFIX);
         if (Files.exists(file)) {
             return read(file);
+        } else if (quorumFiles(directory).contains(directory.resolve(name + QUORUM_SUFFIX))) {
+            return read(directory.resolve(name + QUORUM_SUFFIX));
         }
         ServerConfig found = null;
         for (Path other : pairFiles(directory)) {
@@ -128,6 +149,15 @@ public final class ServerConfig {
                     .formatted(name, directory));
         }
         return found;
+    }
+
+    public Path file() {
+        return file;
+    }
+
+    /// Returns whether the file is that of a named quorum.
+    public boolean isOfQuorum() {
+        return file.toString().endsWith(QUORUM_SUFFIX);
     }
 
     /// Returns the first value of an option such as `--name`, or null if the file lacks it.

@@ -4,10 +4,12 @@ import dev.lockstep.block.open.Formats;
 import dev.lockstep.cli.common.MonitorClientOptions;
 import dev.lockstep.cli.common.ServerConfig;
 import dev.lockstep.cli.common.UsageError;
+import dev.lockstep.cli.server.ServiceFiles;
 import dev.lockstep.image.ImageText;
 import dev.lockstep.image.QuorumTree;
 import dev.lockstep.nbd.Address;
 import java.io.IOException;
+import java.nio.file.Path;
 import java.util.List;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
@@ -40,6 +42,9 @@ final class QuorumArguments extends MonitorClientOptions {
     @SuppressWarnings("NullAway.Init")
     private CommandSpec command;
 
+    /// The configuration of the named quorum that the operand selects.
+    private @Nullable ServerConfig named;
+
     boolean isJson() {
         return json;
     }
@@ -50,11 +55,43 @@ final class QuorumArguments extends MonitorClientOptions {
 
     @Override
     protected Address defaultAddress(@Nullable ServerConfig file) {
-        throw new UsageError("no quorum is specified: pass the --monitor ADDRESS of its server, or the name of a"
+        throw new UsageError("no quorum is specified: pass its name, the --monitor ADDRESS of its server, or a"
                 + " stopped quorum, as in quorum:2/3:a.raw:b.raw:c.raw");
     }
 
-    /// Opens the quorum with a name, or connects to the server if the name is null.
+    @Override
+    protected @Nullable ServerConfig config() throws IOException {
+        return named == null ? super.config() : named;
+    }
+
+    /// Returns whether the quorum has a server, and selects that if the operand is the name of a quorum of this host.
+    private boolean selectServer(@Nullable String name) throws IOException {
+        if (name == null) {
+            return true;
+        } else if (Stream.of("--monitor", "--config", "--node")
+                .anyMatch(command.commandLine().getParseResult()::hasMatchedOption)) {
+            throw new UsageError(
+                    "pass either the name of a stopped quorum or the options for a running server, not both");
+        } else if (dotted || !ServiceFiles.NAME.matcher(name).matches()) {
+            return false;
+        }
+        Path file = ServerConfig.directory().resolve(name + ServerConfig.QUORUM_SUFFIX);
+        if (!ServerConfig.quorumFiles(ServerConfig.directory()).contains(file)) {
+            throw new UsageError("'%s' is not a quorum in %s: check the name, or write quorum:THRESHOLD/TOTAL:CHILD:..."
+                    .formatted(name, ServerConfig.directory()));
+        }
+        named = ServerConfig.read(file);
+        return true;
+    }
+
+    /// Waits until the quorum's server, if it has one, accepts commands.
+    void awaitServer(@Nullable String name, String commandName) throws IOException, InterruptedException {
+        if (selectServer(name)) {
+            awaitServer(commandName).close();
+        }
+    }
+
+    /// Connects to the server of a named quorum, or to that of the options if the name is null. Opens any other quorum.
     ///
     /// @param prefer the child that wins a split brain when the quorum is opened, or null
     QuorumSession open(@Nullable String name, boolean readOnly, @Nullable String prefer)
@@ -62,16 +99,11 @@ final class QuorumArguments extends MonitorClientOptions {
         if (format != null && !isRaw() && !Formats.isFormat(format)) {
             throw new UsageError("unknown format '%s'".formatted(format));
         }
-        if (name == null) {
+        if (selectServer(name) || name == null) {
             if (dotted || !objects.isEmpty()) {
                 throw new UsageError("--image-opts and --object require the name of a quorum");
             }
-            return QuorumSession.of(connect(), node);
-        }
-        if (Stream.of("--monitor", "--config", "--node")
-                .anyMatch(command.commandLine().getParseResult()::hasMatchedOption)) {
-            throw new UsageError(
-                    "pass either the name of a stopped quorum or the options for a running server, not both");
+            return QuorumSession.of(connect(), node, config());
         }
         try {
             QuorumTree quorum = QuorumTree.find(dotted ? ImageText.parseOptions(name) : ImageText.parse(name));

@@ -7,73 +7,54 @@ import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.util.List;
 import java.util.concurrent.Callable;
-import java.util.stream.Collectors;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Option;
 import picocli.CommandLine.Parameters;
 import tools.jackson.databind.JsonNode;
-import tools.jackson.databind.node.ArrayNode;
 import tools.jackson.databind.node.ObjectNode;
 
 /// `lockstep quorum` and its subcommands.
 @Command(
         name = "quorum",
         description = {
-            "Show the state of a quorum's copies, verify them, and replace one.",
+            "Create, serve and repair a quorum, which keeps several copies of a disk.",
             "",
-            "A quorum serves several copies of a disk, its children, as one. Every command that opens an image accepts"
-                    + " the name quorum:THRESHOLD/TOTAL[,OPTION...]:CHILD:..., where a child is a file, a block device"
-                    + " or an NBD URI. The quorum resynchronises a child that returns, and repairs data that fails its"
-                    + " checksum. The options are read-pattern=quorum or fifo, state=PATH, io-timeout=SECONDS, and"
-                    + " repair, which also overwrites outvoted data that has no checksum.",
+            "The copies are its children: files and block devices on one or several hosts, or NBD exports. The quorum"
+                    + " resynchronises a child that returns, and repairs data that fails its checksum. The commands below"
+                    + " take its name, on any of its hosts.",
             "",
-            "The commands below take the monitor of a running server, or the name of a quorum that is not in use."
+            "A quorum can also be used without a name and a service. Every command that opens an image accepts"
+                    + " quorum:THRESHOLD/TOTAL[,OPTION...]:CHILD:... The options are read-pattern=quorum or fifo,"
+                    + " state=PATH, io-timeout=SECONDS, and repair, which also overwrites outvoted data that has no"
+                    + " checksum. The commands below then take that text, or the monitor of the server that uses it."
         },
-        subcommands = {QuorumCommand.Status.class, QuorumCommand.Verify.class, QuorumCommand.Replace.class, AddCommand.class, RemoveCommand.class, ResizeCommand.class},
+        subcommands = {
+            CreateCommand.class,
+            JoinCommand.class,
+            ServeCommand.class,
+            StatusCommand.class,
+            QuorumCommand.Verify.class,
+            QuorumCommand.Replace.class,
+            AddCommand.class,
+            RemoveCommand.class,
+            ResizeCommand.class,
+            TakeoverCommand.class
+        },
         footer = {
             "",
             "Examples:",
-            "  lockstep img create -f raw quorum:2/3:a.raw:b.raw:c.raw 20G",
-            "  lockstep nbd -f raw -t -e 0 --monitor unix:qmp.sock quorum:2/3:a.raw:b.raw:c.raw",
-            "  lockstep quorum status --monitor unix:qmp.sock",
-            "  lockstep quorum replace --monitor unix:qmp.sock b.raw d.raw"
+            "  lockstep quorum create data /mnt/a/data.raw /mnt/b/data.raw --size 100G",
+            "  lockstep quorum status data",
+            "  lockstep quorum replace data /mnt/b/data.raw /mnt/c/data.raw",
+            "  lockstep nbd -f raw -t -e 0 --monitor unix:qmp.sock quorum:2/3:a.raw:b.raw:c.raw"
         })
 public final class QuorumCommand extends CommandGroup {
-    private static final String NAME_HELP = "The name of a quorum that is not in use. Omit it for a running server.";
-    private static final String EXIT_HELP =
+    static final String NAME_HELP =
+            "The name of a quorum of this host, or quorum:... for one that is not in use. Omit it with --monitor or --config.";
+    static final String EXIT_HELP =
             "Exit status: 0 if all children are healthy; 2 if the quorum needs attention; 1 if the command failed.";
-
-    /// `lockstep quorum status`.
-    @Command(
-            name = "status",
-            description = {"Show each child's state, without comparing or changing data.", "", EXIT_HELP},
-            footer = {
-                "",
-                "Examples:",
-                "  lockstep quorum status --monitor unix:qmp.sock",
-                "  lockstep quorum status quorum:2/3:a.raw:b.raw:c.raw"
-            })
-    static final class Status implements Callable<Integer> {
-        @Mixin
-        private QuorumArguments arguments = new QuorumArguments();
-
-        @Parameters(arity = "0..1", paramLabel = "QUORUM", description = NAME_HELP)
-        private @Nullable String name;
-
-        @Override
-        public Integer call() throws IOException, InterruptedException {
-            try (QuorumSession session = arguments.open(name, true, null)) {
-                ArrayNode quorums = session.quorums();
-                System.out.println(
-                        arguments.isJson()
-                                ? Json.text(quorums)
-                                : quorums.valueStream().map(QuorumText::status).collect(Collectors.joining("\n\n")));
-                return exitStatus(quorums.valueStream().allMatch(QuorumCommand::isHealthy));
-            }
-        }
-    }
 
     /// `lockstep quorum verify`.
     @Command(
@@ -88,7 +69,7 @@ public final class QuorumCommand extends CommandGroup {
             footer = {
                 "",
                 "Examples:",
-                "  lockstep quorum verify --monitor unix:qmp.sock --repair",
+                "  lockstep quorum verify --repair vm1",
                 "  lockstep quorum verify --repair --prefer a.raw quorum:2/3:a.raw:b.raw:c.raw"
             })
     static final class Verify implements Callable<Integer> {
@@ -117,6 +98,7 @@ public final class QuorumCommand extends CommandGroup {
                     QuorumSession session = arguments.open(name, !repair, prefer)) {
                 ObjectNode request = Json.object().put("repair", repair).put("raw", arguments.isRaw());
                 if (prefer != null) {
+                    session.resolveSplitBrain(prefer);
                     request.put("prefer", session.child(prefer));
                 }
                 JsonNode quorum = session.runJob("quorum-verify", request, !arguments.isJson());
@@ -138,8 +120,8 @@ public final class QuorumCommand extends CommandGroup {
             description = {
                 "Copy the disk to a new child, and then remove an old one.",
                 "",
-                "Clients continue meanwhile. Ctrl-C cancels the copy and keeps the old child. The quorum's state records"
-                        + " NEW, so the start command need not change on this host.",
+                "Clients continue meanwhile. Ctrl-C cancels the copy and keeps the old child. The quorum records NEW,"
+                        + " so no configuration needs to change. If NEW is on a new host, the command prints how that joins.",
                 "",
                 "If the server stops during the copy, it continues at its next start. Repeat the command to wait for"
                         + " that. If NEW has failed meanwhile, name another one."
@@ -147,7 +129,7 @@ public final class QuorumCommand extends CommandGroup {
             footer = {
                 "",
                 "Examples:",
-                "  lockstep quorum replace --monitor unix:qmp.sock b.raw nbd://host/b",
+                "  lockstep quorum replace vm1 bravo:/srv/vm1.raw delta:/srv/vm1.raw",
                 "  lockstep quorum replace quorum:2/3:a.raw:b.raw:c.raw b.raw d.raw"
             })
     static final class Replace implements Callable<Integer> {
@@ -161,8 +143,8 @@ public final class QuorumCommand extends CommandGroup {
                 arity = "2..3",
                 paramLabel = "[QUORUM] OLD NEW",
                 hideParamSyntax = true,
-                description = "The name of the quorum, unless a server is using it; the child to remove; and the new"
-                        + " file, block device, NBD URI or json: name. A missing file is created, in the format of OLD."
+                description = "The quorum, unless --monitor or --config selects it; the child to remove; and the new"
+                        + " file, block device, HOST:PATH, NBD URI or json: name. A missing file is created, in the format of OLD."
                         + " NEW may equal OLD.")
         private List<String> operands = List.of();
 
@@ -176,6 +158,7 @@ public final class QuorumCommand extends CommandGroup {
             try (Interruption _ = new Interruption();
                     QuorumSession session =
                             arguments.open(operands.size() == 3 ? operands.getFirst() : null, false, null)) {
+                session.prepare(next);
                 String child = session.child(old);
                 ObjectNode request = Json.object()
                         .put("child", child)
@@ -201,11 +184,11 @@ public final class QuorumCommand extends CommandGroup {
         }
     }
 
-    private static boolean isHealthy(JsonNode quorum) {
+    static boolean isHealthy(JsonNode quorum) {
         return quorum.path("healthy").asBoolean();
     }
 
-    private static int exitStatus(boolean healthy) {
+    static int exitStatus(boolean healthy) {
         return healthy ? 0 : 2;
     }
 }

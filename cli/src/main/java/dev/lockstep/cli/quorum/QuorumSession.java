@@ -7,6 +7,7 @@ import dev.lockstep.block.open.Options;
 import dev.lockstep.cli.common.CalledAs;
 import dev.lockstep.cli.common.CopyProgress;
 import dev.lockstep.cli.common.MonitorClientOptions;
+import dev.lockstep.cli.common.ServerConfig;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.control.Daemon;
 import dev.lockstep.image.KeyValues;
@@ -35,16 +36,21 @@ import tools.jackson.databind.node.ObjectNode;
 ///
 /// @param node the quorum's node name; null for the server's only one
 /// @param isLocal whether the monitor is in this process
+/// @param named null unless the quorum has a name
 record QuorumSession(
-        Queries monitor, Closeable connection, @Nullable String node, boolean isLocal) implements Closeable {
+        Queries monitor,
+        Closeable connection,
+        @Nullable String node,
+        boolean isLocal,
+        @Nullable NamedChildren named) implements Closeable {
     private static final long POLL_MILLIS_MAX = 50;
 
-    static QuorumSession of(QmpClient client, @Nullable String node) {
-        return new QuorumSession(
-                (command, arguments) -> client.execute(command, arguments, MonitorClientOptions.ANSWER_TIMEOUT),
-                client::close,
-                node,
-                false);
+    /// @param config the server's configuration, if that is known
+    static QuorumSession of(QmpClient client, @Nullable String node, @Nullable ServerConfig config) {
+        Queries monitor =
+                (command, arguments) -> client.execute(command, arguments, MonitorClientOptions.ANSWER_TIMEOUT);
+        NamedChildren named = config != null && config.isOfQuorum() ? new NamedChildren(config, monitor) : null;
+        return new QuorumSession(monitor, client::close, node, false, named);
     }
 
     /// Opens a quorum without its automatic repairs.
@@ -67,7 +73,7 @@ record QuorumSession(
             Node opened = daemon.open(prefer == null ? passive : passive.with("prefer", prefer));
             // The reported name keeps the repairs that the user gave.
             daemon.describe(opened, quorum.options());
-            return new QuorumSession(server::execute, both, opened.name(), true);
+            return new QuorumSession(server::execute, both, opened.name(), true, null);
         } catch (IOException | InterruptedException | RuntimeException e) {
             try (both) {
                 throw e;
@@ -119,10 +125,29 @@ record QuorumSession(
     }
 
     /// Returns a file name that is independent of the server's working directory.
-    String path(String name) {
+    String path(String name) throws IOException, InterruptedException {
+        if (named != null) {
+            return named.label(name, quorum());
+        }
         return isLocal || ImageName.hasProtocol(name)
                 ? name
                 : Path.of(name).toAbsolutePath().toString();
+    }
+
+    /// Makes a new child available to the server of a named quorum.
+    void prepare(String child) throws IOException, InterruptedException {
+        if (named != null) {
+            named.prepare(child, quorum().path("size").asLong());
+        }
+    }
+
+    /// Opens a named quorum again with a child's data, if it does not start or its children have diverged.
+    void resolveSplitBrain(String preferred) throws IOException, InterruptedException {
+        if (named != null && !named.isServedWhole()) {
+            JsonNode _ = monitor.execute(
+                    "quorum-prefer",
+                    Json.object().put("child", named.parse(preferred).toString()));
+        }
     }
 
     /// Runs a job to its end, and returns the quorum's status. An interrupt cancels the job.
@@ -182,6 +207,10 @@ record QuorumSession(
 
     @Override
     public void close() throws IOException {
-        connection.close();
+        try (connection) {
+            if (named != null) {
+                named.close();
+            }
+        }
     }
 }

@@ -38,13 +38,19 @@ final class QuorumText {
                 .valueStream()
                 .filter(it -> it.has("replaces") || it.has("joining"))
                 .count();
-        return "Quorum%s: %s, threshold %s of %d%s%n%s%n%s"
+        String server = quorum.path("hosts").size() > 1
+                ? ", served by " + quorum.path("server").asString()
+                : "";
+        return "Quorum%s: %s, threshold %s of %d%s%s%n%s%n%s"
                 .formatted(
                         node.startsWith("#") ? "" : " " + node,
                         quorum.path("healthy").asBoolean() ? "healthy" : "degraded",
                         quorum.path("vote-threshold"),
                         rows.size() - added,
-                        added == 0 ? "" : quorum.findValue("joining") == null ? ", replacing a child" : ", adding a child",
+                        server,
+                        added == 0
+                                ? ""
+                                : quorum.findValue("joining") == null ? ", replacing a child" : ", adding a child",
                         AnswerTable.table(rows),
                         String.join("\n", notes));
     }

@@ -1,31 +1,40 @@
 package dev.lockstep.cli.quorum;
 
 import dev.lockstep.block.open.Numbers;
-import dev.lockstep.backup.Interruption;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.util.List;
-import java.util.concurrent.Callable;
-import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Command;
-import picocli.CommandLine.Mixin;
-import picocli.CommandLine.Option;
 import picocli.CommandLine.Parameters;
 import tools.jackson.databind.JsonNode;
-import tools.jackson.databind.node.ObjectNode;
 
 /// `lockstep quorum resize`.
-@Command(name = "resize", description = {"Grow the disk on all children.", "",
- "Files grow by themselves, also behind `lockstep nbd --resize`. Enlarge a block device or any other export first."
- + " The added range is zeroed, and a child that is away grows when it returns.", "",
- "Clients stay connected, and see the new size when they next connect. If the resize is interrupted, repeat it"
- + " with the full size."}, footer = {"", "Examples:", "  lockstep quorum resize --monitor unix:qmp.sock 20G", "  lockstep quorum resize quorum:2/3:a.raw:b.raw:c.raw +1G"})
+@Command(
+        name = "resize",
+        description = {
+            "Grow the disk on all children.",
+            "",
+            "Files grow by themselves, also behind `lockstep nbd --resize`. Enlarge a block device or any other export first."
+                    + " The added range is zeroed, and a child that is away grows when it returns.",
+            "",
+            "A named quorum disconnects its clients, so that they reconnect with the new size. The clients of any other server see it when they next connect. If the resize is interrupted, repeat it"
+                    + " with the full size."
+        },
+        footer = {
+            "",
+            "Examples:",
+            "  lockstep quorum resize data 20G",
+            "  lockstep quorum resize quorum:2/3:a.raw:b.raw:c.raw +1G"
+        })
 final class ResizeCommand extends ChangeCommand {
 
-    @Parameters(arity = "1..2", paramLabel = "[QUORUM] SIZE", hideParamSyntax = true,
-            description = "The name of the quorum, unless a server is using it; and the new size in bytes, or"
- + " with the suffix K, M, G or T. +SIZE adds to the present size.")
+    @Parameters(
+            arity = "1..2",
+            paramLabel = "[QUORUM] SIZE",
+            hideParamSyntax = true,
+            description = "The quorum, unless --monitor or --config selects it; and the new size in bytes, or"
+                    + " with the suffix K, M, G or T. +SIZE adds to the present size.")
     private List<String> operands = List.of();
 
     @Override
@@ -36,12 +45,14 @@ final class ResizeCommand extends ChangeCommand {
     @Override
     JsonNode change(QuorumSession session, String size) throws IOException, InterruptedException {
         boolean isRelative = size.startsWith("+");
-        long before = isRelative ? session.quorums().path(0).path("virtual-size").asLong() : 0;
+        long before =
+                isRelative ? session.quorums().path(0).path("virtual-size").asLong() : 0;
         long bytes;
         try {
             bytes = Math.addExact(before, Numbers.bytes(size.substring(isRelative ? 1 : 0)));
         } catch (IllegalArgumentException | ArithmeticException _) {
-            throw new UsageError("'%s' is not a size: write a number with K, M, G or T, as in 20G or +1G".formatted(size));
+            throw new UsageError(
+                    "'%s' is not a size: write a number with K, M, G or T, as in 20G or +1G".formatted(size));
         }
         return session.runJob("quorum-resize", Json.object().put("size", bytes), !arguments.isJson());
     }

@@ -1,6 +1,7 @@
 package dev.lockstep.cli.server;
 
 import dev.lockstep.cli.common.CalledAs;
+import java.util.List;
 import java.util.concurrent.atomic.AtomicBoolean;
 
 /// Makes a server exit with status 0 if it is signalled before it has opened anything. Otherwise
@@ -29,7 +30,7 @@ public final class EarlyEnd {
                 || command.equals("agent")
                 || command.equals("storage-daemon")
                 || (command.equals("vm") && role.equals("run"))
-                || ((command.equals("hub") || command.equals("cluster")) && role.equals("serve"))
+                || (List.of("hub", "cluster", "quorum").contains(command) && role.equals("serve"))
                 || (command.equals("colo")
                         && (role.equals("primary")
                                 || role.equals("secondary")
