@@ -16,6 +16,7 @@ final class CommandGroups {
             new Group("Keep several copies of a disk in a quorum", List.of("quorum")),
             new Group("Replicate between two hosts (COLO)", List.of("colo", "vm")),
             new Group("Run a cluster of three or more hosts", List.of("cluster", "volume", "snapshot", "guest", "csi")),
+            new Group("Use a disk on this host", List.of("mount", "unmount", "map", "unmap")),
             new Group("Back up, and recover from a disaster", List.of("backup", "hub", "agent")),
             new Group("Work with images and exports", List.of("img", "io", "copy", "info")),
             new Group("Watch this host", List.of("status", "monitor")),

@@ -60,6 +60,11 @@ public record Export(
         this(name, new Gate(device));
     }
 
+    /// Returns the same export under another name.
+    public Export withName(String other) {
+        return new Export(other, description, root, tlsOnly, minimumBlockSize, resizable, contexts, statistics);
+    }
+
     /// Returns a copy that requires TLS.
     public Export withTlsOnly() {
         return with(true, minimumBlockSize, resizable, contexts);

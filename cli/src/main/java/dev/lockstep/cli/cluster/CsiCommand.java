@@ -2,6 +2,7 @@ package dev.lockstep.cli.cluster;
 
 import dev.lockstep.cli.common.ClusterOption;
 import dev.lockstep.cli.common.UsageError;
+import dev.lockstep.cli.mount.MountCommands;
 import dev.lockstep.cli.server.ServerProcess;
 import dev.lockstep.cluster.mount.CsiDriver;
 import dev.lockstep.cluster.mount.MountHost;

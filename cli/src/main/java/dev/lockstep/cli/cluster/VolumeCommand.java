@@ -6,6 +6,7 @@ import dev.lockstep.cli.common.Converters;
 import dev.lockstep.cli.common.Converters.Bytes;
 import dev.lockstep.cli.common.DriveClassConverter;
 import dev.lockstep.cli.common.UsageError;
+import dev.lockstep.cli.mount.MountCommands;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.ClusterStatus;
 import dev.lockstep.cluster.catalog.Names;

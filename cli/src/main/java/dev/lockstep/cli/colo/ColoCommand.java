@@ -1,6 +1,7 @@
 package dev.lockstep.cli.colo;
 
 import dev.lockstep.cli.common.CommandGroup;
+import dev.lockstep.cli.mount.MountCommands;
 import picocli.CommandLine.Command;
 
 /// `lockstep colo`: the commands for a replicated pair.
@@ -17,6 +18,10 @@ import picocli.CommandLine.Command;
             ContinueCommand.class,
             VerifyCommand.class,
             PairResizeCommand.class,
+            MountCommands.Mount.class,
+            MountCommands.Unmount.class,
+            MountCommands.MapDevice.class,
+            MountCommands.Unmap.class,
             ResyncCommand.class,
             CheckpointCommand.class,
             AttachCommand.class,

@@ -3,6 +3,7 @@ package dev.lockstep.cli.quorum;
 import dev.lockstep.backup.Interruption;
 import dev.lockstep.cli.common.CommandGroup;
 import dev.lockstep.cli.common.UsageError;
+import dev.lockstep.cli.mount.MountCommands;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.util.List;
@@ -40,7 +41,11 @@ import tools.jackson.databind.node.ObjectNode;
             AddCommand.class,
             RemoveCommand.class,
             ResizeCommand.class,
-            TakeoverCommand.class
+            TakeoverCommand.class,
+            MountCommands.Mount.class,
+            MountCommands.Unmount.class,
+            MountCommands.MapDevice.class,
+            MountCommands.Unmap.class
         },
         footer = {
             "",

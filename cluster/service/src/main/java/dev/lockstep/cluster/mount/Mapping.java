@@ -2,16 +2,20 @@ package dev.lockstep.cluster.mount;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.graph.ExportIdentity;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.overlay.BufferOverlay;
 import dev.lockstep.block.overlay.BufferStore;
 import dev.lockstep.block.overlay.ByteBudget;
 import dev.lockstep.block.text.ShellWords;
 import dev.lockstep.cluster.catalog.ClaimOwner;
+import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.claim.ClaimedDisk;
+import dev.lockstep.cluster.claim.WaitingDisk;
 import dev.lockstep.cluster.snapshot.SnapshotCalls;
 import dev.lockstep.cluster.snapshot.record.SnapshotName;
+import dev.lockstep.colo.volume.MountName;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteDevice;
@@ -45,18 +49,25 @@ final class Mapping {
 
     /// What the next mount server needs to take the device back, or to clean up, after a crash.
     ///
-    /// @param claim the claim's ID; empty for a read-only source
+    /// @param claim the claim's ID; empty for a snapshot or a URI
     /// @param releases whether the claim ends with the mapping
     /// @param node null until there is a device
     /// @param directories where it has been mounted, so that an unmount can be completed
-    /// @param generation the [ClaimedDisk#safeGeneration]; null if the device must not be taken back
+    /// @param generation the [ClaimedDisk#safeGeneration], or empty for an export; null if the device must not be
+    ///     taken back
+    /// @param export the URI to which an [ExportDisk] reconnects; null for any other source
     record State(
             String source,
             String claim,
             boolean releases,
             @Nullable DeviceNode node,
             Set<String> directories,
-            @Nullable String generation) {}
+            @Nullable String generation,
+            @Nullable String export) {
+        boolean isWritable() {
+            return !claim.isEmpty() || export != null;
+        }
+    }
 
     private final Path stateFile;
 
@@ -80,9 +91,29 @@ final class Mapping {
     /// Whether the latest mount was writable.
     private volatile boolean mountedWritable;
 
-    Mapping(Path stateFile, State state) {
+    private Mapping(Path stateFile, State state) {
         this.stateFile = stateFile;
         this.state = state;
+    }
+
+    /// Returns a mapping that has no device yet.
+    ///
+    /// @param claim the claim's ID; empty if there is none
+    /// @param isExport whether the source is a writable URI
+    static Mapping create(Path devices, MountCalls.Attach request, String claim, boolean isExport) {
+        String id = Names.randomId();
+        String export = isExport ? exportOf(request, id, false).format() : null;
+        boolean releases = !claim.isEmpty() && !request.claimed();
+        return new Mapping(
+                devices.resolve(id + ".json"),
+                new State(request.source(), claim, releases, null, Set.of(), null, export));
+    }
+
+    private static NbdUri exportOf(MountCalls.Attach request, String id, boolean force) {
+        NbdUri uri = NbdUri.parse(request.source());
+        return request.fenced()
+                ? new NbdUri(uri.address(), new MountName(uri.export(), id, force).format(), uri.tls())
+                : uri;
     }
 
     /// Returns the mappings that another process has stored in a directory.
@@ -109,10 +140,25 @@ final class Mapping {
         return Path.of(stateFile + ".disk");
     }
 
+    private Path logFile() {
+        return Path.of(stateFile + ".log");
+    }
+
+    /// Returns a command on this source, in backticks.
+    String command(String verb, String options) {
+        String format = MountCalls.isUri(state.source()) ? "`lockstep %s %s%s`" : "`lockstep volume %s %s%s`";
+        return format.formatted(verb, ShellWords.quoted(state.source()), options);
+    }
+
     private void store(@Nullable DeviceNode node, Set<String> directories) throws IOException {
         synchronized (lock) {
-            String generation = disk instanceof ClaimedDisk claimed && !formatting ? claimed.safeGeneration() : null;
-            state = new State(state.source(), state.claim(), state.releases(), node, directories, generation);
+            String generation = switch (formatting ? null : disk) {
+                case ClaimedDisk claimed -> claimed.safeGeneration();
+                case ExportDisk export when export.failure() == null -> "";
+                case null, default -> null;
+            };
+            state = new State(
+                    state.source(), state.claim(), state.releases(), node, directories, generation, state.export());
             Files.move(
                     Files.writeString(Path.of(stateFile + ".new"), RecordJson.text(state)),
                     stateFile,
@@ -168,28 +214,59 @@ final class Mapping {
         claimed.start();
     }
 
-    /// Prepares [#takeBack] if an earlier process has left a volume's working NBD device. It changes nothing outside
+    private ExportDisk createExportDisk(String uri, Runnable grown) throws IOException {
+        return new ExportDisk(state.source(), NbdUri.parse(uri), logFile(), this::storeGeneration, grown);
+    }
+
+    /// Opens a writable URI.
+    ///
+    /// @param grown runs when the export has grown
+    void openExport(MountCalls.Attach request, Runnable grown) throws IOException, InterruptedException {
+        ExportDisk export = createExportDisk(Objects.requireNonNull(state.export()), grown);
+        disk = export;
+        String id = String.valueOf(stateFile.getFileName()).replace(".json", "");
+        export.start(exportOf(request, id, request.force()));
+    }
+
+    /// Whether another mapping writes to the same export, under any name.
+    boolean sharesExport(Mapping other) {
+        ExportIdentity own = disk instanceof ExportDisk export ? export.identity() : null;
+        return own != null
+                && !equals(other)
+                && other.disk instanceof ExportDisk export
+                && own.isSame(export.identity());
+    }
+
+    /// Prepares [#takeBack] if an earlier process has left a working, writable NBD device. It changes nothing outside
     /// this object.
-    void reopen(MountHost host) throws IOException {
+    ///
+    /// @param grown runs when an export has grown
+    void reopen(MountHost host, Runnable grown) throws IOException {
         Optional<DeviceNode> node = node().filter(DeviceNode::isNbd);
         if (node.isPresent() && state.generation() != null) {
-            ClaimedDisk claimed = createDisk(host);
-            claimed.inherit(state.generation(), node.get().sizeBytes());
-            disk = claimed;
+            if (state.export() == null) {
+                ClaimedDisk claimed = createDisk(host);
+                claimed.inherit(state.generation(), node.get().sizeBytes());
+                disk = claimed;
+            } else {
+                ExportDisk export = createExportDisk(state.export(), grown);
+                export.inherit(node.get().sizeBytes());
+                disk = export;
+            }
             mountedWritable = mounts().stream().anyMatch(it -> !it.readOnly());
         }
     }
 
     /// Serves an earlier process's device again, or lets its requests fail. It waits for the volume without a limit.
     void takeBack(KernelExports exports) {
-        if (!(disk instanceof ClaimedDisk claimed)) {
+        if (!(disk instanceof WaitingDisk waiting)) {
             abandon("the mount server was restarted");
             return;
         }
         try {
-            content = new FormatFilter(claimed);
+            content = new FormatFilter(waiting);
             served = exports.serveNbd(content, Objects.requireNonNull(state.node()));
-            claimed.connect();
+            waiting.connect();
         } catch (IOException e) {
             abandon("the mount server was restarted, and cannot take it back (%s)".formatted(e.getMessage()));
         }
@@ -221,7 +298,7 @@ final class Mapping {
         disk = remote;
         if (!remote.capabilities().readOnly()) {
             throw new IOException(
-                    "the export is writable, so it could change under the mount; export it read-only, or pass a volume's name");
+                    "the export is writable, so it could change under the mount; export it read-only, pass a volume's name, or mount it writable with `lockstep mount`");
         }
         if (replaysJournal) {
             overlay = new BufferOverlay(
@@ -279,7 +356,7 @@ final class Mapping {
                             failure,
                             owner() == ClaimOwner.ORCHESTRATOR
                                     ? "delete all pods or tasks that use it"
-                                    : "run `lockstep volume unmount %s`".formatted(state.source())));
+                                    : "run " + command("unmount", "")));
         }
     }
 
@@ -304,7 +381,7 @@ final class Mapping {
             return "another program has removed it";
         }
         return switch (disk) {
-            case ClaimedDisk claimed -> claimed.failure();
+            case WaitingDisk waiting -> waiting.failure();
             case RemoteDevice remote -> remote.failure() == null ? null : "its connection has ended";
             case null, default -> "the mount server was restarted";
         };
@@ -313,7 +390,7 @@ final class Mapping {
     /// Fails the waiting requests and all later ones.
     void fail(String reason) {
         switch (disk) {
-            case ClaimedDisk claimed -> claimed.fail(reason);
+            case WaitingDisk waiting -> waiting.fail(reason);
             case RemoteDevice remote -> remote.abort(new BlockException(BlockException.Kind.IO, reason));
             case null, default -> {}
         }
@@ -326,12 +403,12 @@ final class Mapping {
                 mounts().stream().map(MountTable.Entry::path).toList(),
                 failure(),
                 owner(),
-                null);
+                disk instanceof WaitingDisk waiting ? waiting.obstacle() : null);
     }
 
     /// Whether the device rejects writes, and therefore the replay of a journal.
     boolean isReadOnly() {
-        return state.claim().isEmpty() && overlay == null;
+        return !state.isWritable() && overlay == null;
     }
 
     /// Returns the disk behind the device.
@@ -350,10 +427,10 @@ final class Mapping {
     /// Grows the device and its file system to the volume's size, and returns whether one is mounted.
     boolean grow() throws IOException, InterruptedException {
         FileSystem fileSystem = fileSystem();
-        if (disk instanceof ClaimedDisk claimed && served != null) {
-            claimed.updateSize();
+        if (disk instanceof WaitingDisk waiting && served != null) {
+            waiting.updateSize();
             // Only a FUSE export has the size of its disk.
-            long bytes = Math.min(claimed.size(), served.gate().remeasure());
+            long bytes = Math.min(waiting.size(), served.gate().remeasure());
             served.node().resize(bytes, fuseFile());
         }
         return fileSystem.grow();
@@ -363,11 +440,11 @@ final class Mapping {
     void removeDevice() throws IOException, InterruptedException {
         requireUnused();
         Optional<DeviceNode> node = node();
-        if (disk instanceof ClaimedDisk claimed && claimed.failure() == null) {
-            claimed.flush();
+        if (disk instanceof WaitingDisk waiting && waiting.failure() == null) {
+            waiting.flush();
         }
         if (node.isPresent()) {
-            if (!state.claim().isEmpty()) {
+            if (state.isWritable()) {
                 node.get().clearReadOnly();
             }
             node.get().remove();
@@ -396,6 +473,7 @@ final class Mapping {
         synchronized (lock) {
             deleted = true;
             Files.deleteIfExists(stateFile);
+            Files.deleteIfExists(logFile());
         }
     }
 }

@@ -3,13 +3,14 @@ package dev.lockstep.cluster.mount;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.ClaimOwner;
 import dev.lockstep.control.command.Argument;
+import dev.lockstep.control.command.Command.Nothing;
 import dev.lockstep.runtime.Time;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
 /// The commands of a mount server, which only root can use. Each can be repeated.
 ///
-/// A *source* is a volume, `VOLUME@SNAPSHOT` or an NBD URI. Only a volume is writable, and needs a claim.
+/// A *source* is a volume, `VOLUME@SNAPSHOT` or an NBD URI. A volume needs a claim. A URI is writable only on request.
 public final class MountCalls {
     /// The name of the socket in the mount server's directory.
     public static final String SOCKET = "control.mon";
@@ -39,7 +40,23 @@ public final class MountCalls {
             @Argument(
                     value = "The caller is an orchestrator, which claims and releases the volume.",
                     otherwise = "false")
-            boolean claimed) {}
+            boolean claimed,
+
+            @Argument(value = "Map a URI writable, unless its export is read-only.", otherwise = "false")
+            boolean writable,
+
+            @Argument(value = "The URI is that of a quorum or a pair, which admits one mount.", otherwise = "false")
+            boolean fenced) {
+        public Attach(
+                String source,
+                @Nullable String directory,
+                @Nullable String mkfs,
+                @Nullable String options,
+                boolean force,
+                boolean claimed) {
+            this(source, directory, mkfs, options, force, claimed, false, false);
+        }
+    }
 
     public record Detach(
             @Argument("The source, or the absolute path of its device or its mount.")
@@ -55,7 +72,7 @@ public final class MountCalls {
     ///
     /// @param directories where its file system is mounted
     /// @param failure why the device or its file system has failed; null if both work
-    /// @param warning what a detach has left to do; null if nothing
+    /// @param warning why its requests wait, or what a detach has left to do; null if nothing
     public record Attachment(
             String source,
             String device,
@@ -81,6 +98,9 @@ public final class MountCalls {
     /// The result is empty if nothing is mapped.
     public static final Call<Find, Attachment[]> FIND =
             Call.command("find", "Returns a mapped source.", Find.class, Attachment[].class);
+
+    public static final Call<Nothing, Attachment[]> LIST =
+            Call.internal("list", "Returns all mapped sources.", Nothing.class, Attachment[].class);
 
     private MountCalls() {}
 

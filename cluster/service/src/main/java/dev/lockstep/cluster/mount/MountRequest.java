@@ -21,12 +21,14 @@ record MountRequest(Path directory, @Nullable String mkfs, List<String> options)
     private static final Pattern UNSUPPORTED = Pattern.compile("(r?bind|move|remount|loop|offset|sizelimit)(=.*)?");
 
     /// Checks a request and creates its directory; the result is empty if it only maps.
-    static Optional<MountRequest> of(MountCalls.Attach request, MountHost host) throws IOException {
+    ///
+    /// @param writable whether its source is
+    static Optional<MountRequest> of(MountCalls.Attach request, boolean writable, MountHost host) throws IOException {
         List<String> options = new ArrayList<>(
                 request.options() == null
                         ? List.of()
                         : List.of(request.options().split(",", -1)));
-        if (!MountCalls.isVolume(request.source())) {
+        if (!writable) {
             if (request.mkfs() != null || request.force() || options.contains("rw")) {
                 throw new IOException("it is read-only, so --mkfs, --force and the option rw do not apply");
             }
@@ -105,9 +107,8 @@ record MountRequest(Path directory, @Nullable String mkfs, List<String> options)
     void apply(Mapping mapping) throws IOException, InterruptedException {
         FileSystem fileSystem = mapping.fileSystem();
         if (mapping.isReadOnly()) {
-            throw new IOException(
-                    "it is mapped read-only, which prevents a journal replay; run `lockstep volume unmap %s` first"
-                            .formatted(mapping.state().source()));
+            throw new IOException("it is mapped read-only, which prevents a journal replay; run %s first"
+                    .formatted(mapping.command("unmap", "")));
         }
         String type = formatIfEmpty(mapping, fileSystem);
         if (isDone(mapping)) {
@@ -146,8 +147,7 @@ record MountRequest(Path directory, @Nullable String mkfs, List<String> options)
     }
 
     private static String mapCommand(Mapping mapping) {
-        return "`lockstep volume map %s%s`"
-                .formatted(mapping.state().source(), mapping.owner() == ClaimOwner.ORCHESTRATOR ? " --force" : "");
+        return mapping.command("map", mapping.owner() == ClaimOwner.ORCHESTRATOR ? " --force" : "");
     }
 
     /// Returns the type of the file system.
@@ -175,11 +175,10 @@ record MountRequest(Path directory, @Nullable String mkfs, List<String> options)
 
     /// Nothing proves that such content is only the remains of `mkfs`, so the operator has to erase it.
     private static IOException unusable(Mapping mapping, String cause) {
-        String source = mapping.state().source();
         String text =
                 "%s, and is never formatted in that state; examine it with %s".formatted(cause, mapCommand(mapping));
         return new IOException(
-                MountCalls.isVolume(source)
+                mapping.state().isWritable()
                         ? text + ". If it has nothing that you need, destroy all its data with"
                                 + " `blkdiscard -f DEVICE`, unmap it, and repeat the command"
                         : text);

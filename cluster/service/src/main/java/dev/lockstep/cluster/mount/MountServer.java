@@ -1,6 +1,7 @@
 package dev.lockstep.cluster.mount;
 
 import dev.lockstep.block.posix.Libc;
+import dev.lockstep.block.text.ShellWords;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.ClaimOwner;
 import dev.lockstep.cluster.catalog.Names;
@@ -11,6 +12,8 @@ import dev.lockstep.cluster.volume.VolumeCalls;
 import dev.lockstep.cluster.volume.VolumeClaim;
 import dev.lockstep.control.command.Command.Nothing;
 import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.NbdProtocol;
+import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.qmp.BuildVersion;
 import dev.lockstep.qmp.QmpServer;
 import dev.lockstep.runtime.Deadline;
@@ -27,7 +30,6 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
-import java.util.Objects;
 import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
@@ -36,7 +38,7 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// Maps and mounts the volumes of one host. Operations on different sources do not wait for each other. Thread-safe.
+/// Maps and mounts the disks of one host. Operations on different sources do not wait for each other. Thread-safe.
 ///
 /// Root uses one socket for [MountCalls]. The host's service has another, which cannot mount anything.
 public final class MountServer implements AutoCloseable {
@@ -47,7 +49,10 @@ public final class MountServer implements AutoCloseable {
 
     private static final Duration RETRY_INTERVAL = Duration.ofSeconds(1);
 
-    private final MountHost host;
+    /// Reads the host's configuration, which changes when it joins a cluster.
+    private final Task.Work<MountHost> configuration;
+
+    private volatile MountHost host;
 
     /// The directory of the state files and the FUSE files, which only root can enter.
     private final Path devices;
@@ -68,16 +73,18 @@ public final class MountServer implements AutoCloseable {
     private final Notifier operationEnded = new Notifier();
     private volatile boolean stopping;
 
-    private MountServer(MountHost host, Path devices) {
+    private MountServer(Task.Work<MountHost> configuration, MountHost host, Path devices) {
+        this.configuration = configuration;
         this.host = host;
         this.devices = devices;
     }
 
     /// Starts the server, and returns when it listens. It waits neither for the host's service nor for a device.
-    public static MountServer start(MountHost host) throws IOException, InterruptedException {
+    public static MountServer start(Task.Work<MountHost> configuration) throws IOException, InterruptedException {
         if (Libc.call("geteuid") != 0) {
             throw new IOException("the mount server needs root; run the command as root");
         }
+        MountHost host = configuration.run();
         Path directory = Files.createDirectories(host.directory()).toRealPath();
         if ((int) Files.getAttribute(host.directory(), "unix:uid", LinkOption.NOFOLLOW_LINKS) != 0) {
             throw new IOException("%s does not belong to root; remove it".formatted(host.directory()));
@@ -85,10 +92,11 @@ public final class MountServer implements AutoCloseable {
         Files.setPosixFilePermissions(directory, PosixFilePermissions.fromString("rwxr-xr-x"));
         // No other user may connect to a socket, even briefly.
         int _ = Libc.call("umask", 0077);
-        MountServer server = new MountServer(host, Files.createDirectories(directory.resolve(MountServerLink.DEVICES)));
+        MountServer server = new MountServer(
+                configuration, host, Files.createDirectories(directory.resolve(MountServerLink.DEVICES)));
         List<Mapping> remains = Mapping.load(server.devices);
         for (Mapping mapping : remains) {
-            mapping.reopen(host);
+            mapping.reopen(host, () -> server.growLater(mapping));
             server.mappings.put(mapping.state().source(), mapping);
             server.busy.add(mapping.state().source());
         }
@@ -128,12 +136,7 @@ public final class MountServer implements AutoCloseable {
                 .forEach(it -> it.register(forService));
         Path socket = directory.resolve(MountServerLink.SOCKET);
         Address _ = forService.listen(new Address.Unix(socket));
-        Files.setOwner(
-                socket,
-                Files.getOwner(
-                        Files.exists(host.export())
-                                ? host.export()
-                                : Objects.requireNonNull(host.export().getParent())));
+        Files.setOwner(socket, host.serviceUser());
         MountCalls.ATTACH
                 .serve(it -> attempt(
                         it.directory() == null ? "map" : "mount",
@@ -141,6 +144,7 @@ public final class MountServer implements AutoCloseable {
                         () -> exclusively(it.source(), () -> attach(it))))
                 .register(forRoot);
         MountCalls.FIND.serve(it -> describe(it.target())).register(forRoot);
+        MountCalls.LIST.serve(_ -> describeAll()).register(forRoot);
         MountCalls.DETACH
                 .serve(it -> attempt(it.unmount() ? "unmount" : "unmap", it.target(), () -> detach(it, false)))
                 .register(forRoot);
@@ -176,13 +180,29 @@ public final class MountServer implements AutoCloseable {
         if (stopping) {
             throw new IOException("the mount server is stopping; try again");
         }
-        MountRequest mount = MountRequest.of(request, host).orElse(null);
+        host = configuration.run();
+        boolean writable = isWritable(request);
+        MountRequest mount = MountRequest.of(request, writable, host).orElse(null);
         return mount == null
-                ? attach(request, null)
-                : exclusively("on " + mount.directory(), () -> attach(request, mount));
+                ? attach(request, writable, null)
+                : exclusively("on " + mount.directory(), () -> attach(request, writable, mount));
     }
 
-    private MountCalls.Attachment attach(MountCalls.Attach request, @Nullable MountRequest mount)
+    private boolean isWritable(MountCalls.Attach request) throws IOException {
+        if (!request.writable() || request.fenced()) {
+            return request.fenced() || MountCalls.isVolume(request.source());
+        }
+        if (request.force()) {
+            throw new IOException(
+                    "this server has no fence, so --force does not apply; stop its other clients instead");
+        }
+        Mapping present = mappings.get(request.source());
+        return present == null
+                ? !ExportDisk.describe(NbdUri.parse(request.source())).has(NbdProtocol.FLAG_READ_ONLY)
+                : present.state().isWritable();
+    }
+
+    private MountCalls.Attachment attach(MountCalls.Attach request, boolean writable, @Nullable MountRequest mount)
             throws IOException, InterruptedException {
         Mapping present = mappings.get(request.source());
         Mapping existing = present == null || mustReplace(present, request) ? null : present;
@@ -195,22 +215,16 @@ public final class MountServer implements AutoCloseable {
         }
         Mapping mapping = existing != null
                 ? existing
-                : new Mapping(
-                        devices.resolve(Names.randomId() + ".json"),
-                        new Mapping.State(
-                                request.source(),
-                                claim == null ? "" : claim.id(),
-                                claim != null && !request.claimed(),
-                                null,
-                                Set.of(),
-                                null));
+                : Mapping.create(devices, request, claim == null ? "" : claim.id(), writable && claim == null);
         mappings.put(request.source(), mapping);
         try {
             if (existing == null) {
-                if (claim == null) {
-                    mapping.openReadOnly(host, mount != null);
-                } else {
+                if (claim != null) {
                     mapping.openVolume(host);
+                } else if (writable) {
+                    openExport(mapping, request);
+                } else {
+                    mapping.openReadOnly(host, mount != null);
                 }
                 mapping.createDevice(exports);
             }
@@ -225,6 +239,32 @@ public final class MountServer implements AutoCloseable {
             }
             throw e;
         }
+    }
+
+    private void openExport(Mapping mapping, MountCalls.Attach request) throws IOException, InterruptedException {
+        mapping.openExport(request, () -> growLater(mapping));
+        for (Mapping other : mappings.values()) {
+            if (mapping.sharesExport(other)) {
+                throw new IOException("it is already mapped as %s; use that name"
+                        .formatted(ShellWords.quoted(other.state().source())));
+            }
+        }
+        host.stopBefore(NbdUri.parse(request.source()).address());
+    }
+
+    /// Lets a device and its file system follow their export, in the background.
+    private void growLater(Mapping mapping) {
+        String source = mapping.state().source();
+        Task<Boolean> _ = Task.onDisk(() -> exclusively(source, () -> {
+            try {
+                if (mappings.containsValue(mapping)) {
+                    LOG.info("{}: the device has grown{}", source, mapping.grow() ? ", with its file system" : "");
+                }
+            } catch (IOException e) {
+                LOG.warn("cannot grow the device or the file system of {}: {}", source, e.getMessage());
+            }
+            return true;
+        }));
     }
 
     /// Returns whether a request needs a new device, and prepares the present one for its removal if so.
@@ -314,6 +354,14 @@ public final class MountServer implements AutoCloseable {
                 : new MountCalls.Attachment[] {mapping.get().describe()};
     }
 
+    private MountCalls.Attachment[] describeAll() throws IOException {
+        List<MountCalls.Attachment> all = new ArrayList<>();
+        for (Mapping mapping : mappings.values()) {
+            all.add(mapping.describe());
+        }
+        return all.toArray(MountCalls.Attachment[]::new);
+    }
+
     /// @param forStop whether the server is stopping, so that the owner still expects the mounts
     private MountCalls.Attachment[] detach(MountCalls.Detach request, boolean forStop)
             throws IOException, InterruptedException {
@@ -323,8 +371,10 @@ public final class MountServer implements AutoCloseable {
         }
         MountCalls.Attachment before = mapping.describe();
         if (!request.unmount() && !before.directories().isEmpty()) {
-            throw new IOException("it is mounted on %s; run `lockstep volume unmount%s` instead"
-                    .formatted(before.directories().getFirst(), request.force() ? " --force" : ""));
+            throw new IOException("it is mounted on %s; run %s instead"
+                    .formatted(
+                            before.directories().getFirst(),
+                            mapping.command("unmount", request.force() ? " --force" : "")));
         }
         Unmounter unmounter = new Unmounter(mapping, host);
         if (request.force()) {

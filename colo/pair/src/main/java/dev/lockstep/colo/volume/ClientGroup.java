@@ -101,18 +101,21 @@ final class ClientGroup {
         opening.acquireUninterruptibly();
         try {
             open = openWriter(route, disk);
-            return open != null ? open : acquire(route).disks().get(disk);
+            return open != null ? open : acquire(route, term).disks().get(disk);
         } finally {
             opening.release();
         }
     }
 
     /// Acquires the volume for a connection that has no group yet, and makes it a member.
-    void acquireFor(Route route, AtomicReference<@Nullable ClientGroup> membership) throws BlockException {
+    ///
+    /// @param deposes whether to take it from another host that is writing
+    void acquireFor(Route route, AtomicReference<@Nullable ClientGroup> membership, boolean deposes)
+            throws BlockException {
         opening.acquireUninterruptibly();
         try {
             if (membership.get() == null) {
-                Route.Writer _ = acquire(route);
+                Route.Writer _ = acquire(route, deposes || term > 0 ? term : Route.UNLESS_IN_USE);
                 membership.compareAndSet(null, this);
             }
         } finally {
@@ -120,12 +123,12 @@ final class ClientGroup {
         }
     }
 
-    private Route.Writer acquire(Route route) throws BlockException {
+    private Route.Writer acquire(Route route, long heldTerm) throws BlockException {
         if (revoked.get()) {
             throw new BlockException(Kind.DENIED, REVOKED);
         }
         try {
-            Route.Writer writer = route.openWriter(host.get(), id, term);
+            Route.Writer writer = route.openWriter(host.get(), id, heldTerm);
             term = writer.term();
             if (!confirmed) {
                 confirmed = true;
@@ -142,6 +145,14 @@ final class ClientGroup {
                 LOG.warn("a write was rejected: {}", e.getMessage());
             }
             throw e;
+        }
+    }
+
+    /// Gives up the channel after the last writing connection has closed. The group stays the owner.
+    void closeChannel() {
+        Channel last = channel.getAndSet(null);
+        if (last != null) {
+            last.route().writersLeft();
         }
     }
 

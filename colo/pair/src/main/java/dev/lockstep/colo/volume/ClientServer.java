@@ -161,6 +161,11 @@ public final class ClientServer implements Exports {
     /// Refuses a client instead of failing its requests, because a refused client tries again.
     @Override
     public Answer resolve(String name) {
+        MountName mount = MountName.parse(name);
+        if (mount != null) {
+            Answer answer = resolve(mount.disk());
+            return answer instanceof Found(Export it) ? new Found(it.withName(name)) : answer;
+        }
         ClientLayer current = layer;
         if (current != null && name.equals(volume + ENCRYPTED)) {
             return refusal.get().<Answer>map(Refused::new).orElseGet(this::resolveEncrypted);
@@ -178,10 +183,7 @@ public final class ClientServer implements Exports {
 
     private Answer resolveEncrypted() {
         Answer answer = stored.resolve(volume);
-        return answer instanceof Found(Export it)
-                ? new Found(
-                        new Export(volume + ENCRYPTED, "", it.root(), false, 1, false, it.contexts(), it.statistics()))
-                : answer;
+        return answer instanceof Found(Export it) ? new Found(it.withName(volume + ENCRYPTED)) : answer;
     }
 
     @Override
@@ -196,7 +198,9 @@ public final class ClientServer implements Exports {
 
     @Override
     public Attachment attach(Export export, Runnable disconnect, Peer peer) {
-        return connect(export, disconnect, new WriterProcesses.Origin(peer::process, peer::hasDisconnectedCleanly))
+        MountName mount = MountName.parse(export.name());
+        var origin = new WriterProcesses.Origin(peer::process, peer::hasDisconnectedCleanly, mount);
+        return connect(mount == null ? export : export.withName(mount.disk()), disconnect, origin)
                 .attachment();
     }
 

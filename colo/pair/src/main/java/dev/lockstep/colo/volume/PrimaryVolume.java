@@ -18,6 +18,7 @@ import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.server.NbdServer;
 import java.nio.ByteBuffer;
 import java.util.ArrayList;
+import java.util.Collections;
 import java.util.List;
 import java.util.Optional;
 import java.util.Set;
@@ -56,6 +57,9 @@ public final class PrimaryVolume implements Route, AutoCloseable {
     private final Semaphore changingWriter = new Semaphore(1);
 
     private volatile @Nullable OpenWriter writer;
+
+    /// Whether the clients of this host that have opened its last write channel are still connected.
+    private volatile boolean hasLocalWriters;
 
     /// Replaced with each generation, so that another host learns of a generation before any of its writes
     /// is acknowledged in it.
@@ -211,7 +215,11 @@ public final class PrimaryVolume implements Route, AutoCloseable {
             if (!mayWrite(host)) {
                 throw fenced(pair);
             }
+            if (heldTerm == UNLESS_IN_USE && isInUse()) {
+                throw new BlockException(Kind.DENIED, "another host is writing to the volume");
+            }
             long term = acquire(group, heldTerm);
+            hasLocalWriters = !remote;
             OpenWriter before = writer;
             if (before != null) {
                 fence(before);
@@ -225,6 +233,18 @@ public final class PrimaryVolume implements Route, AutoCloseable {
         } finally {
             changingWriter.release();
         }
+    }
+
+    /// Another host closes the connections of its channel when its writers have left.
+    private boolean isInUse() {
+        OpenWriter open = writer;
+        Channel remote = open == null ? null : open.remote();
+        return hasLocalWriters || (remote != null && !Collections.disjoint(remote.exports(), server.exportsInUse()));
+    }
+
+    @Override
+    public void writersLeft() {
+        hasLocalWriters = false;
     }
 
     private long acquire(Nonce group, long heldTerm) throws BlockException {

@@ -113,6 +113,11 @@ final class RemoteRoute implements Route, AutoCloseable {
         return HostLink.inTurn(peer(), () -> acquire(host, group, heldTerm));
     }
 
+    @Override
+    public void writersLeft() {
+        releaseAll(writers.keySet());
+    }
+
     private Writer acquire(String host, Nonce group, long heldTerm) throws BlockException {
         try {
             ObjectNode arguments = Json.object()

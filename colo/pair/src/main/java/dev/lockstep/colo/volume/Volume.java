@@ -209,6 +209,15 @@ public final class Volume implements AutoCloseable {
 
     void disconnected(VolumeClient client) {
         clients.remove(client);
+        ClientGroup current = group;
+        if (current != null && client.isWriter() && clients.stream().noneMatch(VolumeClient::isWriter)) {
+            current.closeChannel();
+        }
+    }
+
+    /// Whether a connection of this host writes to a disk.
+    boolean hasWriter(int disk) {
+        return clients.stream().anyMatch(client -> client.disk() == disk && client.isWriter());
     }
 
     /// Whether a process has a connection on which it has written.

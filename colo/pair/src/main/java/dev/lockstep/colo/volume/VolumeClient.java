@@ -129,10 +129,26 @@ final class VolumeClient implements BlockDevice {
 
     /// Returns a process that has reconnected to its group. A supervisor fences its clients itself, and one of its
     /// processes may use the volume many times.
-    private void identify() {
+    private void identify() throws BlockException {
         process = volume.supervision.isActive() ? Optional.empty() : WriterProcesses.Client.of(origin);
-        process.flatMap(volume.writers::groupOf).ifPresent(group::set);
+        Optional<ClientGroup> bound = process.flatMap(volume.writers::groupOf);
+        if (isMount() && bound.isEmpty() && volume.hasWriter(disk)) {
+            // The fence cannot separate the clients of one host.
+            throw new BlockException(Kind.DENIED, "another client of this host is writing to the volume");
+        }
+        bound.ifPresent(group::set);
         isIdentified = true;
+    }
+
+    /// Whether this connection has written, and is not known to be deposed.
+    boolean isWriter() {
+        ClientGroup member = group.get();
+        return hasWritten && member != null && !member.isRevoked();
+    }
+
+    /// Whether even reads and flushes need ownership, because a file system must not see the writes of another host.
+    private boolean isMount() {
+        return origin.mount() != null;
     }
 
     boolean belongsTo(WriterProcesses.Client other) {
@@ -142,15 +158,17 @@ final class VolumeClient implements BlockDevice {
     /// Joins the host's group after the primary has confirmed that it is the owner. A group that has lost
     /// ownership unnoticed is replaced at the next attempt.
     private void join(Route route) throws BlockException {
+        MountName mount = origin.mount();
+        boolean deposes = mount == null || mount.force();
         ClientGroup candidate = volume.join();
         long begin = System.nanoTime();
         try {
-            candidate.acquireFor(route, group);
+            candidate.acquireFor(route, group, deposes);
             if (candidate.isOwner()) {
                 volume.addMembers(candidate, begin);
             }
         } catch (BlockException e) {
-            throw e.kind() == Kind.DENIED ? new BlockException(Kind.GONE, e.getMessage(), e) : e;
+            throw e.kind() == Kind.DENIED && deposes ? new BlockException(Kind.GONE, e.getMessage(), e) : e;
         }
     }
 
@@ -193,7 +211,7 @@ final class VolumeClient implements BlockDevice {
     @Override
     public void read(long offset, ByteBuffer target) throws BlockException {
         volume.throttle().await(false, target.remaining());
-        execute(false, (device, _) -> {
+        execute(isMount(), (device, _) -> {
             device.read(offset, target.duplicate());
             return true;
         });
@@ -226,7 +244,7 @@ final class VolumeClient implements BlockDevice {
     @Override
     public List<Extent> extents(long offset, long length) throws BlockException {
         List<Extent> extents = new ArrayList<>();
-        volume.execute(this, false, (device, _) -> {
+        volume.execute(this, isMount(), (device, _) -> {
             extents.addAll(device.extents(offset, length));
             return true;
         });
@@ -235,7 +253,7 @@ final class VolumeClient implements BlockDevice {
 
     @Override
     public void flush() throws BlockException {
-        execute(false, (device, route) -> {
+        execute(isMount(), (device, route) -> {
             long covered = unflushed.beginFlush();
             // A flush also covers the writes of the host's other connections.
             if (!commits.beginFlush(route) || !unflushed.isEmpty()) {

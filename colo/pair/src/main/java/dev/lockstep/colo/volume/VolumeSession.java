@@ -41,7 +41,8 @@ final class VolumeSession implements DiskSession {
     /// @param survivesKill whether this host's disks keep their unflushed writes when the process is killed
     VolumeSession(Volume volume, ClientServer server, String disk, int processId, BooleanSupplier survivesKill)
             throws BlockException {
-        origin = new WriterProcesses.Origin(() -> ProcessHandle.of(processId).orElse(null), () -> closedByFrontEnd);
+        origin = new WriterProcesses.Origin(
+                () -> ProcessHandle.of(processId).orElse(null), () -> closedByFrontEnd, null);
         this.volume = volume;
         this.server = server;
         this.disk = disk;

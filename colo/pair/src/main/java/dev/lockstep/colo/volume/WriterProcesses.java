@@ -27,18 +27,23 @@ import org.slf4j.LoggerFactory;
 ///
 /// QEMU reconnects by itself, so it is bound to its group from its first write. Any other process may be a relay, or
 /// may open the volume afresh, so it is bound only if its connection breaks after the group has lost ownership. A
-/// binding ends with a clean disconnect or with the process. Thread-safe.
+/// binding ends with a clean disconnect or with the process. A mount is bound by its [MountName] instead. Thread-safe.
 ///
-/// **Format:** one line for each process, with its group, the group's term and its [ProcessIdentity].
+/// **Format:** one line for each process, with its group, the group's term and its [ProcessIdentity], or `mount ID`.
 final class WriterProcesses {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
     private static final Pattern LINE = Pattern.compile("([0-9a-f]{32}) (\\d{1,18}) (.*)");
+    private static final String MOUNT = "mount ";
 
     /// The other end of a connection.
     ///
     /// @param process returns null if the process is unknown; it may block
-    record Origin(Supplier<@Nullable ProcessHandle> process, BooleanSupplier hasClosedCleanly) {
-        static final Origin UNKNOWN = new Origin(() -> null, () -> true);
+    /// @param mount null for another client
+    record Origin(
+            Supplier<@Nullable ProcessHandle> process,
+            BooleanSupplier hasClosedCleanly,
+            @Nullable MountName mount) {
+        static final Origin UNKNOWN = new Origin(() -> null, () -> true, null);
     }
 
     /// A client process.
@@ -47,6 +52,9 @@ final class WriterProcesses {
     record Client(String identity, boolean reconnects) {
         /// Returns the process of a connection; empty if it is unknown. It may block.
         static Optional<Client> of(Origin origin) {
+            if (origin.mount() != null) {
+                return Optional.of(new Client(MOUNT + origin.mount().id(), true));
+            }
             ProcessHandle process = origin.process().get();
             return process == null
                     ? Optional.empty()
@@ -73,8 +81,7 @@ final class WriterProcesses {
         try {
             for (String line : FileCalls.call(() -> Files.readAllLines(file))) {
                 Matcher fields = LINE.matcher(line);
-                if (fields.matches()
-                        && ProcessIdentity.findRunning(fields.group(3)).isPresent()) {
+                if (fields.matches() && mayReturn(fields.group(3))) {
                     long term = Long.parseLong(fields.group(2));
                     groups.put(
                             fields.group(3),
@@ -87,6 +94,12 @@ final class WriterProcesses {
         } catch (IOException e) {
             LOG.warn("cannot read {}, so a deposed guest may take the volume back: {}", file, e.getMessage());
         }
+    }
+
+    /// A mount outlives the process that serves it.
+    private static boolean mayReturn(String identity) {
+        return identity.startsWith(MOUNT)
+                || ProcessIdentity.findRunning(identity).isPresent();
     }
 
     /// Returns the group that has owned the volume last, or null if no process is bound.
@@ -125,8 +138,7 @@ final class WriterProcesses {
     private void store() {
         storing.lock();
         try {
-            groups.keySet()
-                    .removeIf(identity -> ProcessIdentity.findRunning(identity).isEmpty());
+            groups.keySet().removeIf(identity -> !mayReturn(identity));
             StringBuilder text = new StringBuilder();
             groups.forEach((identity, group) -> text.append(group.id() + " " + group.term() + " " + identity + "\n"));
             if (file != null && text.isEmpty()) {

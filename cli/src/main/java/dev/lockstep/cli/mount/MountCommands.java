@@ -1,4 +1,4 @@
-package dev.lockstep.cli.cluster;
+package dev.lockstep.cli.mount;
 
 import dev.lockstep.cli.common.ClusterOption;
 import dev.lockstep.cli.common.Failure;
@@ -12,42 +12,59 @@ import dev.lockstep.cluster.catalog.ClaimOwner;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.claim.ClaimCalls;
 import dev.lockstep.cluster.claim.MountServerLink;
+import dev.lockstep.cluster.mount.ExportDisk;
 import dev.lockstep.cluster.mount.MountCalls;
 import dev.lockstep.cluster.mount.MountHost;
 import dev.lockstep.cluster.mount.MountPoint;
 import dev.lockstep.cluster.mount.MountServer;
 import dev.lockstep.cluster.report.VolumeStatus;
+import dev.lockstep.cluster.setup.SystemServices;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.runtime.Task;
 import dev.lockstep.runtime.Time;
 import dev.lockstep.unix.MountTable;
 import java.io.IOException;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.Optional;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CountDownLatch;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Mixin;
+import picocli.CommandLine.Model.CommandSpec;
 import picocli.CommandLine.Option;
 import picocli.CommandLine.Parameters;
+import picocli.CommandLine.Spec;
 
-/// `lockstep volume mount`, `unmount`, `map` and `unmap`, and the mount server that executes them.
-final class MountCommands {
+/// `mount`, `unmount`, `map` and `unmap`, and the mount server that executes them.
+public final class MountCommands {
     private static final Duration POLL_INTERVAL = Duration.ofSeconds(1);
 
     private MountCommands() {}
 
-    static MountHost host(ClusterOption cluster) throws IOException {
+    /// Returns this host, which need not be in a cluster.
+    public static MountHost anyHost(ClusterOption cluster) throws IOException {
+        if (MountSource.isInCluster(cluster) && cluster.config() != null) {
+            return host(cluster);
+        }
+        Path directory = ServerConfig.directory().toAbsolutePath().normalize();
+        Path sockets = directory.equals(ServerConfig.SYSTEM_DIRECTORY) ? SystemServices.SOCKETS : directory;
+        return new MountHost("", sockets.resolve("cluster.sock"), cluster::client);
+    }
+
+    /// Returns this host of a cluster.
+    public static MountHost host(ClusterOption cluster) throws IOException {
         ServerConfig file = cluster.config();
         if (file == null
                 || !(cluster.address() instanceof Address.Unix)
-                || !(Address.parse(InviteCommand.require(file, "--export")).absolute()
+                || !(Address.parse(MountSource.require(file, "--export")).absolute()
                         instanceof Address.Unix(Path export))) {
             throw new IOException(
                     "mounts need this host's configuration, with Unix sockets for 'export' and 'control'; run the command on the host itself");
         }
-        return new MountHost(InviteCommand.require(file, "--name"), export, cluster::client);
+        return new MountHost(MountSource.require(file, "--name"), export, cluster::client);
     }
 
     /// A command that calls the mount server. It does not need the host's service to be running.
@@ -57,6 +74,14 @@ final class MountCommands {
 
         @Option(names = "--json", description = "Print the result as JSON.")
         private boolean json;
+
+        @Spec
+        @SuppressWarnings("NullAway.Init")
+        private CommandSpec spec;
+
+        final MountSource resolve(String source) throws IOException, InterruptedException {
+            return MountSource.of(spec.parent().name(), source, cluster);
+        }
 
         final int print(Object result, String text) {
             System.out.println(json ? RecordJson.value(result).toPrettyString() : text);
@@ -68,90 +93,94 @@ final class MountCommands {
         @Parameters(
                 index = "0",
                 paramLabel = "SOURCE",
-                description = "A volume; or for reading, VOLUME@SNAPSHOT or the NBD URI that `backup serve` prints.")
+                description =
+                        "The name of a quorum, a pair or a volume; VOLUME@SNAPSHOT; or an NBD URI. A snapshot is read-only, and under `volume` a URI is too.")
         String source = "";
 
         @Option(
                 names = "--force",
                 description =
-                        "Take the volume from a lost host or an orchestrator. The writes that it has not flushed are lost, and its later ones fail.")
+                        "Take the disk from another host or an orchestrator. The writes that it has not flushed are lost, and its later ones fail.")
         private boolean force;
 
-        @Option(names = "--wait", description = "First wait until the cluster and the volume are available.")
+        @Option(names = "--wait", description = "First wait until the source is available.")
         private boolean waits;
 
         final MountCalls.Attachment attach(@Nullable String directory, @Nullable String mkfs, @Nullable String options)
                 throws IOException, InterruptedException {
-            String absolute = MountCalls.isUri(source) ? absoluteUri(source) : source;
-            if (waits && MountCalls.isUri(source)) {
-                throw new UsageError("--wait does not apply to a URI");
-            }
-            try (Connection server = host(cluster).connect()) {
-                if (waits) {
-                    awaitVolume();
+            MountSource resolved = resolve(source);
+            MountHost host = anyHost(cluster);
+            try (Connection server = host.connect()) {
+                if (waits && !MountCalls.isUri(resolved.key())) {
+                    await(this::volumeObstacle);
+                } else if (waits && host.find(resolved.key()).isEmpty()) {
+                    await(() -> exportObstacle(resolved.key()));
                 }
                 return server.call(
-                        MountCalls.ATTACH, new MountCalls.Attach(absolute, directory, mkfs, options, force, false));
+                        MountCalls.ATTACH,
+                        new MountCalls.Attach(
+                                resolved.key(),
+                                directory,
+                                mkfs,
+                                options,
+                                force,
+                                false,
+                                resolved.writable(),
+                                resolved.fenced()));
             }
         }
 
-        private void awaitVolume() throws InterruptedException {
+        /// @param check returns what to wait for
+        private static void await(Task.Work<Optional<String>> check) throws IOException, InterruptedException {
             String printed = "";
-            for (String obstacle = obstacle(); obstacle != null; obstacle = obstacle()) {
-                if (!obstacle.equals(printed)) {
-                    System.err.println("waiting: " + obstacle);
-                    printed = obstacle;
+            for (Optional<String> obstacle = check.run(); obstacle.isPresent(); obstacle = check.run()) {
+                if (!obstacle.get().equals(printed)) {
+                    printed = obstacle.get();
+                    System.err.println("waiting: " + printed);
                 }
                 Time.sleep(POLL_INTERVAL);
             }
         }
 
-        private @Nullable String obstacle() throws InterruptedException {
+        private static Optional<String> exportObstacle(String uri) {
+            try {
+                var _ = ExportDisk.describe(NbdUri.parse(uri));
+                return Optional.empty();
+            } catch (IOException e) {
+                return Optional.of(Failure.sentence(e));
+            }
+        }
+
+        private Optional<String> volumeObstacle() throws InterruptedException {
             String volume = source.replaceFirst("@.*", "");
             try (ClusterClient client = cluster.client()) {
                 ClusterStatus status = client.status();
                 return status.volumes().stream()
                                 .anyMatch(it ->
                                         it.name().equals(volume) && it.health() == VolumeStatus.Health.UNAVAILABLE)
-                        ? "the volume %s is unavailable".formatted(volume)
-                        : status.fault();
+                        ? Optional.of("the volume %s is unavailable".formatted(volume))
+                        : Optional.ofNullable(status.fault());
             } catch (IOException e) {
-                return Failure.sentence(e);
+                return Optional.of(Failure.sentence(e));
             }
-        }
-    }
-
-    /// The mount server has another working directory.
-    private static String absoluteUri(String text) {
-        return UsageError.checked(() -> {
-            NbdUri uri = NbdUri.parse(text);
-            return new NbdUri(uri.address().absolute(), uri.export(), uri.tls()).format();
-        });
-    }
-
-    private static String realPath(Path path) {
-        try {
-            return path.toRealPath().toString();
-        } catch (IOException _) {
-            // It does not exist yet, or is the root of a failed file system.
-            return path.toAbsolutePath().normalize().toString();
         }
     }
 
     @Command(
             name = "mount",
             description = {
-                "Mount a volume's file system on this host.",
+                "Mount a quorum, a pair, a volume or an NBD export on this host.",
                 "",
-                "One host at a time holds a volume. Its mount waits through failovers, outages and restarts of the service."
+                "The mount waits through failovers, outages and restarts of its server, and follows a resize. One host at a time can mount a quorum, a pair or a volume."
             },
             footer = {
                 "",
                 "Examples:",
-                "  lockstep volume mount db /srv/db --mkfs ext4",
+                "  lockstep mount db /srv/db --mkfs ext4",
+                "  lockstep mount nbd://alpha/data /srv/data",
                 "  lockstep volume mount db@before /mnt/before"
             })
-    static final class Mount extends Attaching {
+    public static final class Mount extends Attaching {
         @Parameters(index = "1", paramLabel = "DIR", description = "The mount point, which is created if necessary.")
         private String directory = "";
 
@@ -159,7 +188,7 @@ final class MountCommands {
                 names = "--mkfs",
                 paramLabel = "TYPE",
                 description =
-                        "Create ext4 or xfs if the whole volume reads as zeroes. `auto` creates ext4, and accepts any existing file system.")
+                        "Create ext4 or xfs if the whole disk reads as zeroes. `auto` creates ext4, and accepts any existing file system.")
         private @Nullable String mkfs;
 
         @Option(
@@ -173,16 +202,16 @@ final class MountCommands {
             if (directory.isEmpty()) {
                 throw new UsageError("DIR must not be empty");
             }
-            MountCalls.Attachment mounted = attach(realPath(Path.of(directory)), mkfs, options);
+            MountCalls.Attachment mounted = attach(MountSource.realPath(Path.of(directory)), mkfs, options);
             return print(mounted, "%s is mounted on %s (%s).".formatted(source, directory, mounted.device()));
         }
     }
 
     @Command(
             name = "map",
-            description = "Make a volume a block device of this host, and print its path.",
-            footer = {"", "Example:", "  lockstep volume map db"})
-    static final class MapDevice extends Attaching {
+            description = "Make a quorum, a pair, a volume or an NBD export a block device, and print its path.",
+            footer = {"", "Example:", "  lockstep map db"})
+    public static final class MapDevice extends Attaching {
         @Override
         public Integer call() throws IOException, InterruptedException {
             MountCalls.Attachment mapped = attach(null, null, null);
@@ -200,14 +229,15 @@ final class MountCommands {
         @Option(
                 names = "--force",
                 description =
-                        "Detach it even if it is in use or belongs to an orchestrator, and wait at most 10 s for it. With `unmap`, also release it from a lost host. Writes that were not flushed are lost.")
+                        "Detach it even if it is in use or belongs to an orchestrator, and wait at most 10 s for it. With `unmap`, also release a volume from a lost host. Writes that were not flushed are lost.")
         private boolean force;
 
         final int detach(boolean unmount) throws IOException, InterruptedException {
-            String resolved = MountCalls.isUri(target)
-                    ? absoluteUri(target)
-                    : target.contains("/") ? realPath(Path.of(target)) : target;
-            MountHost host = host(cluster);
+            boolean isPath = target.contains("/") && !MountCalls.isUri(target);
+            String resolved = isPath
+                    ? MountSource.realPath(Path.of(target))
+                    : resolve(target).key();
+            MountHost host = anyHost(cluster);
             MountCalls.Attachment[] detached = {};
             if (force ? host.mayHaveDevices() : isOperators(host, resolved)) {
                 try (Connection server = host.connect()) {
@@ -243,8 +273,7 @@ final class MountCommands {
                 return "No host holds %s now.".formatted(resolved);
             }
             if (MountTable.top(Path.of(resolved)).isPresent()) {
-                throw new IOException(
-                        "cannot unmount %s: it is not the mount of a volume; use `umount`".formatted(target));
+                throw new IOException("cannot unmount %s: Lockstep has not mounted it; use `umount`".formatted(target));
             }
             new MountPoint(Path.of(resolved), ClaimOwner.OPERATOR).release();
             return "%s is not mounted or mapped.".formatted(target);
@@ -267,9 +296,9 @@ final class MountCommands {
 
     @Command(
             name = "unmount",
-            description = "Unmount a volume, remove its device, and release it for other hosts.",
-            footer = {"", "Example:", "  lockstep volume unmount /srv/db"})
-    static final class Unmount extends Detaching {
+            description = "Unmount a disk, remove its device, and release it for other hosts.",
+            footer = {"", "Example:", "  lockstep unmount /srv/db"})
+    public static final class Unmount extends Detaching {
         @Override
         public Integer call() throws IOException, InterruptedException {
             return detach(true);
@@ -278,9 +307,9 @@ final class MountCommands {
 
     @Command(
             name = "unmap",
-            description = "Remove a volume's block device, and release it for other hosts.",
-            footer = {"", "Example:", "  lockstep volume unmap db"})
-    static final class Unmap extends Detaching {
+            description = "Remove a disk's block device, and release it for other hosts.",
+            footer = {"", "Example:", "  lockstep unmap db"})
+    public static final class Unmap extends Detaching {
         @Override
         public Integer call() throws IOException, InterruptedException {
             return detach(false);
@@ -292,22 +321,22 @@ final class MountCommands {
             description = {
                 "Run the mount server of one host, as root.",
                 "",
-                "The first `volume mount` starts it as lockstep-mounts.service. SIGTERM and SIGINT unmount all volumes, and stop it."
+                "It needs no cluster. The first `mount` starts it as lockstep-mounts.service. SIGTERM and SIGINT unmount all its disks, and stop it."
             },
             footer = {"", "Example:", "  lockstep cluster serve-mounts"})
-    static final class Serve implements Callable<Integer> {
+    public static final class Serve implements Callable<Integer> {
         @Mixin
         private ClusterOption cluster = new ClusterOption();
 
         @Override
         public Integer call() throws IOException, InterruptedException {
-            MountHost host = host(cluster);
+            MountHost host = anyHost(cluster);
             return ServerProcess.run(
                     "lockstep cluster serve-mounts",
                     () -> new ServerProcess.Server(
                             MountServerLink.directory(host.export()).toString(),
                             new CountDownLatch(1)::await,
-                            MountServer.start(host)::close));
+                            MountServer.start(() -> anyHost(cluster))::close));
         }
     }
 }

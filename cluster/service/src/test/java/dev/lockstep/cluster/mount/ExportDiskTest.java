@@ -1,0 +1,194 @@
+package dev.lockstep.cluster.mount;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertArrayEquals;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertNull;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Seeds;
+import dev.lockstep.block.Slow;
+import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.drive.SimulatedDrive;
+import dev.lockstep.block.drive.SimulatedFile;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.Export;
+import dev.lockstep.nbd.Exports;
+import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.nbd.server.NbdServer;
+import java.io.IOException;
+import java.nio.ByteBuffer;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.List;
+import java.util.Random;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
+import java.util.concurrent.Future;
+import java.util.concurrent.atomic.AtomicInteger;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+
+@SuppressWarnings("NullAway.Init")
+class ExportDiskTest {
+    private static final int SIZE = 4 << 20;
+    private static final int WRITERS = 4;
+
+    private final Random random = new Random(Seeds.get());
+    private final SimulatedDrive drive = new SimulatedDrive("drive");
+    private final SimulatedFile image = drive.sparseFile(SIZE);
+    private final byte[] expected = new byte[SIZE];
+    private final AtomicInteger growths = new AtomicInteger();
+
+    @TempDir
+    Path directory;
+
+    private NbdUri uri;
+    private NbdServer server;
+    private ExportDisk disk;
+
+    @BeforeEach
+    void connect() throws Exception {
+        uri = new NbdUri(new Address.Unix(directory.resolve("s")), "disk");
+        serve(image);
+        disk = create();
+        disk.start(uri);
+    }
+
+    @AfterEach
+    void close() {
+        disk.close();
+        server.closeNow();
+    }
+
+    private ExportDisk create() throws IOException {
+        return new ExportDisk("disk", uri, directory.resolve("log"), () -> {}, growths::incrementAndGet);
+    }
+
+    private void serve(SimulatedFile file) throws IOException {
+        server = NbdServer.start(Exports.of(new Export("disk", file.open())));
+        Address _ = server.listen(uri.address());
+    }
+
+    private void cutPower() {
+        server.hangUp();
+        drive.cutPower(random);
+        server.closeNow();
+    }
+
+    /// Sends random requests to a range.
+    private void change(Random own, int from, int to, int count) throws BlockException {
+        for (int done = 0; done < count; done++) {
+            int offset = own.nextInt(from, to) & -512;
+            byte[] data = new byte[Math.min(to - offset, 512 * own.nextInt(1, 256))];
+            int kind = own.nextInt(50);
+            if (kind < 3) {
+                disk.discard(offset, data.length);
+            } else {
+                Arrays.fill(data, (byte) own.nextInt());
+                disk.write(offset, ByteBuffer.wrap(data), kind < 6 ? WriteFlag.DURABLE : WriteFlag.NONE);
+            }
+            System.arraycopy(data, 0, expected, offset, data.length);
+            if (kind == 6) {
+                disk.flush();
+            }
+        }
+    }
+
+    private void assertDurable() throws BlockException {
+        disk.flush();
+        cutPower();
+        assertArrayEquals(expected, image.peek(0, SIZE));
+        assertNull(disk.failure());
+    }
+
+    /// The writes fill the log several times.
+    @Test
+    @Slow
+    void power_cuts_of_the_server_lose_no_write() throws Exception {
+        try (ExecutorService threads = Executors.newFixedThreadPool(WRITERS)) {
+            for (int round = 0; round < 6; round++) {
+                List<Future<?>> writers = new ArrayList<>();
+                for (int from = 0; from < SIZE; from += SIZE / WRITERS) {
+                    Random own = new Random(random.nextLong());
+                    int start = from;
+                    writers.add(threads.submit(() -> {
+                        change(own, start, start + SIZE / WRITERS, 50);
+                        return null;
+                    }));
+                }
+                // The other writers are at any point.
+                writers.getFirst().get();
+                cutPower();
+                serve(image);
+                for (Future<?> writer : writers) {
+                    writer.get();
+                }
+            }
+        }
+        assertDurable();
+    }
+
+    @Test
+    void the_next_process_restores_the_unflushed_writes() throws Exception {
+        change(random, 0, SIZE, 30);
+        disk.fail("its process has crashed");
+        cutPower();
+        serve(image);
+        disk = create();
+        disk.inherit(SIZE);
+        disk.connect();
+        assertDurable();
+    }
+
+    private void assertRejected(SimulatedFile other) throws IOException {
+        byte[] before = other.peek(0, (int) other.size());
+        server.closeNow();
+        serve(other);
+        assertThrows(BlockException.class, () -> write(1 << 19, "next"));
+        assertEquals(ExportDisk.CHANGED, disk.failure());
+        assertArrayEquals(before, other.peek(0, before.length));
+    }
+
+    private void write(int offset, String text) throws BlockException {
+        disk.write(offset, ByteBuffer.wrap(text.getBytes(UTF_8)), WriteFlag.NONE);
+    }
+
+    @Test
+    void a_disk_that_lacks_the_last_flushed_write_receives_nothing() throws Exception {
+        change(random, 0, SIZE, 60);
+        disk.flush();
+        SimulatedFile older = image.copy();
+        write(1 << 20, "flushed");
+        disk.flush();
+        write(2 << 20, "unflushed");
+        assertRejected(older);
+    }
+
+    @Test
+    void a_disk_whose_superblock_another_host_has_changed_receives_nothing() throws Exception {
+        change(random, 1 << 20, SIZE, 300);
+        disk.flush();
+        image.rot(1024, ByteBuffer.wrap(new byte[] {1}));
+        assertRejected(image);
+    }
+
+    @Test
+    void a_smaller_disk_receives_nothing() throws Exception {
+        assertRejected(drive.sparseFile(SIZE / 2));
+    }
+
+    @Test
+    @Slow
+    void an_idle_disk_follows_its_export() throws Exception {
+        image.grow(2L * SIZE);
+        await().atMost(Duration.ofMinutes(1)).untilAsserted(() -> assertEquals(2L * SIZE, disk.size()));
+        assertEquals(1, growths.get());
+    }
+}
