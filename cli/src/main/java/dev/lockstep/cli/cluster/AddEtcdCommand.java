@@ -40,10 +40,8 @@ final class AddEtcdCommand implements Callable<Integer> {
     public Integer call() throws IOException, InterruptedException {
         ServerConfig file = ClusterOption.readDefault();
         Path directory = Objects.requireNonNull(ClusterOption.defaultFile().getParent());
-        ClusterKey key =
-                KeyRing.read(Path.of(InviteCommand.require(file, "--tls-psk"))).current();
-        String self = HostAddress.parse("monitor", InviteCommand.require(file, "--monitor"), 0)
-                .host();
+        ClusterKey key = KeyRing.read(Path.of(file.require("--tls-psk"))).current();
+        String self = HostAddress.parse("monitor", file.require("--monitor"), 0).host();
         boolean isService = SystemServices.manages(directory);
         if (isService && EtcdOptions.isManaged(file)) {
             SystemServices.check(true);

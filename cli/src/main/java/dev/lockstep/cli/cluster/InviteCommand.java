@@ -102,13 +102,13 @@ final class InviteCommand implements Callable<Integer> {
     }
 
     private static ManagedEtcd configuredMembers(ServerConfig file) throws IOException {
-        return EtcdOptions.parseHosts(require(file, EtcdOptions.URL).replaceFirst("^etcd://", ""));
+        return EtcdOptions.parseHosts(file.require(EtcdOptions.URL).replaceFirst("^etcd://", ""));
     }
 
     /// @param etcd the present members of a managed etcd; empty to print the configured ones
     /// @param validity that of the token; null to print the key
     static void print(ServerConfig file, Optional<ManagedEtcd> etcd, @Nullable Duration validity) throws IOException {
-        KeyRing ring = KeyRing.read(Path.of(require(file, "--tls-psk")));
+        KeyRing ring = KeyRing.read(Path.of(file.require("--tls-psk")));
         if (ring.other() != null) {
             throw new IOException("cannot invite a host: the cluster's key is being replaced; complete that with"
                     + " `lockstep cluster rotate-key`");
@@ -134,7 +134,7 @@ final class InviteCommand implements Callable<Integer> {
                                 .formatted(token.expiry()));
         System.out.printf(
                 "  lockstep cluster join %s --key %s%s %s%n",
-                ShellWords.quoted(require(file, "--monitor")),
+                ShellWords.quoted(file.require("--monitor")),
                 JoinCommand.HERE_STRING,
                 token == null ? key.hex() : token.text(),
                 words.stream().map(ShellWords::quoted).collect(Collectors.joining(" ")));
@@ -142,13 +142,5 @@ final class InviteCommand implements Callable<Integer> {
             System.out.println(
                     "The files that it names must exist there, and the user lockstep must be able to read them.");
         }
-    }
-
-    static String require(ServerConfig file, String option) throws IOException {
-        String value = file.get(option);
-        if (value == null) {
-            throw new IOException("%s has no '%s' line; add one".formatted(file, option.substring(2)));
-        }
-        return value;
     }
 }

@@ -33,8 +33,8 @@ final class KeyHelperCommand implements Callable<Integer> {
     private static KeyFiles keyFiles(ServerConfig file) throws IOException {
         String certificates = file.get(EtcdOptions.CERTIFICATES);
         return SystemServices.keyFiles(
-                Path.of(InviteCommand.require(file, "--tls-psk")),
+                Path.of(file.require("--tls-psk")),
                 certificates == null ? null : Path.of(certificates),
-                Address.parse(InviteCommand.require(file, "--monitor")) instanceof Address.Tcp tcp ? tcp.host() : "");
+                Address.parse(file.require("--monitor")) instanceof Address.Tcp tcp ? tcp.host() : "");
     }
 }

@@ -165,6 +165,15 @@ public final class ServerConfig {
         return values.containsKey(option) ? values.get(option).getFirst() : null;
     }
 
+    /// Returns the first value of an option that the file must have.
+    public String require(String option) throws IOException {
+        String value = get(option);
+        if (value == null) {
+            throw new IOException("%s has no '%s' line; add one".formatted(file, option.substring(2)));
+        }
+        return value;
+    }
+
     /// Returns the address at which this host reaches the monitor, or null if the file has none.
     public @Nullable Address monitor() throws IOException {
         String monitor = values.containsKey("--monitor") ? get("--monitor") : memberMonitor();

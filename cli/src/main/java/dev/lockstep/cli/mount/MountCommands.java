@@ -59,12 +59,11 @@ public final class MountCommands {
         ServerConfig file = cluster.config();
         if (file == null
                 || !(cluster.address() instanceof Address.Unix)
-                || !(Address.parse(MountSource.require(file, "--export")).absolute()
-                        instanceof Address.Unix(Path export))) {
+                || !(Address.parse(file.require("--export")).absolute() instanceof Address.Unix(Path export))) {
             throw new IOException(
                     "mounts need this host's configuration, with Unix sockets for 'export' and 'control'; run the command on the host itself");
         }
-        return new MountHost(MountSource.require(file, "--name"), export, cluster::client);
+        return new MountHost(file.require("--name"), export, cluster::client);
     }
 
     /// A command that calls the mount server. It does not need the host's service to be running.

@@ -10,7 +10,6 @@ import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.UriTls;
 import dev.lockstep.nbd.tls.TlsCredentials;
 import java.io.IOException;
-import java.nio.file.DirectoryStream;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
@@ -94,45 +93,34 @@ record MountSource(String key, boolean writable, boolean fenced) {
 
     /// Returns the exports of this host's quorums and pairs, as far as they belong to a group of commands.
     private static List<NbdUri> configuredExports(String group) throws IOException {
-        List<NbdUri> exports = new ArrayList<>();
-        if (group.equals("volume") || !Files.isDirectory(ServerConfig.directory())) {
-            return exports;
+        List<Path> files = new ArrayList<>();
+        if (!List.of("volume", "colo").contains(group)) {
+            files.addAll(ServerConfig.quorumFiles(ServerConfig.directory()));
         }
-        String pattern = switch (group) {
-            case "quorum" -> "*.quorum";
-            case "colo" -> "*.pair";
-            default -> "*.{quorum,pair}";
-        };
-        try (DirectoryStream<Path> files = Files.newDirectoryStream(ServerConfig.directory(), pattern)) {
-            for (Path path : files) {
-                try {
-                    exports.add(exportOf(ServerConfig.read(path)));
-                } catch (IOException | IllegalArgumentException | UsageError e) {
-                    // One damaged file must not prevent the mounts of the others.
-                    System.err.printf("warning: ignoring %s: %s%n", path, e.getMessage());
-                }
+        if (!List.of("volume", "quorum").contains(group)) {
+            files.addAll(ServerConfig.pairFiles(ServerConfig.directory()));
+        }
+        List<NbdUri> exports = new ArrayList<>();
+        for (Path file : files) {
+            try {
+                exports.add(exportOf(ServerConfig.read(file)));
+            } catch (IOException | IllegalArgumentException | UsageError e) {
+                // One damaged file must not prevent the mounts of the others.
+                System.err.printf("warning: ignoring %s: %s%n", file, e.getMessage());
             }
         }
         return exports;
     }
 
     private static NbdUri exportOf(ServerConfig file) throws IOException {
-        Address address = Address.parse(require(file, "--export"));
+        Address address = Address.parse(file.require("--export"));
         Path certificates = path(file.get("--tls-certificates"));
         Path keys = path(file.get("--tls-psk"));
         String user = Objects.requireNonNullElse(file.get("--tls-username"), TlsCredentials.PSK_USERNAME_DEFAULT);
         boolean hasTls =
                 address instanceof Address.Tcp && Stream.of(certificates, keys).anyMatch(Objects::nonNull);
         UriTls tls = hasTls ? new UriTls(certificates, keys, user, null, true) : null;
-        return absolute(new NbdUri(address, require(file, "--name"), tls));
-    }
-
-    static String require(ServerConfig file, String option) throws IOException {
-        String value = file.get(option);
-        if (value == null) {
-            throw new IOException("%s has no '%s' line; add one".formatted(file, option.substring(2)));
-        }
-        return value;
+        return absolute(new NbdUri(address, file.require("--name"), tls));
     }
 
     private static @Nullable Path path(@Nullable Object name) {
