@@ -19,6 +19,8 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.Arrays;
 import java.util.List;
+import java.util.concurrent.Executors;
+import java.util.concurrent.Future;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
@@ -206,6 +208,31 @@ class NamedQuorumTest {
         assertTrue(quorum.awaitHealthy(2).contains("threshold 1 of 2, served by 127.0.0.1"));
         quorum.assertBlock(2, 2000, 2);
         quorum.assertBlock(1, 0, 1);
+    }
+
+    @Test
+    void a_write_waits_while_the_other_hosts_are_down() throws Exception {
+        quorum.createOn(3);
+        quorum.start(3, 2, 1);
+        try (var threads = Executors.newVirtualThreadPerTaskExecutor();
+                RemoteDevice disk = quorum.connect(1)) {
+            write(disk, 0, 1);
+            quorum.stop(2, 3);
+            Future<?> held = threads.submit(() -> {
+                write(disk, 0, 2);
+                return null;
+            });
+            await().atMost(Duration.ofSeconds(30))
+                    .pollInSameThread()
+                    .untilAsserted(() -> quorum.runner.expect(
+                            0,
+                            "\"serving\":false",
+                            "ctl --json --config @1/q.quorum colo-query-volume clients=false await=false"));
+            assertFalse(held.isDone());
+            quorum.start(2);
+            held.get();
+        }
+        quorum.assertBlock(2, 0, 2);
     }
 
     @Test

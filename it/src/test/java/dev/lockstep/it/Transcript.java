@@ -74,9 +74,7 @@ public final class Transcript {
     }
 
     /// Sets up what the guides begin with: the package, and SSH between the hosts.
-    ///
-    /// The first host runs the libvirt guest `vm1`, a [CounterGuest] on an image file of 20 GiB.
-    public static Transcript withGuest(Hosts hosts, String... names) throws IOException {
+    public static Transcript of(Hosts hosts, String... names) {
         for (String name : names) {
             hosts.get(name).run("""
                 %s
@@ -88,6 +86,12 @@ public final class Transcript {
                     .findFirst()
                     .orElseThrow()));
         }
+        return new Transcript(hosts);
+    }
+
+    /// Also lets the first host run the libvirt guest `vm1`, a [CounterGuest] on an image file of 20 GiB.
+    public static Transcript withGuest(Hosts hosts, String... names) throws IOException {
+        Transcript transcript = of(hosts, names);
         Files.setPosixFilePermissions(
                 Files.writeString(hosts.share().resolve("replace-disk"), REPLACE_DISK),
                 PosixFilePermissions.fromString("rwx------"));
@@ -98,7 +102,7 @@ public final class Transcript {
             qemu-img resize /var/lib/libvirt/images/vm1.qcow2 20G
             virsh define /share/vm1.xml; virsh start vm1""");
         assertGuestRuns(first, 1);
-        return new Transcript(hosts);
+        return transcript;
     }
 
     /// Runs a page from top to bottom.

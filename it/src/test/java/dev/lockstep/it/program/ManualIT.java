@@ -34,8 +34,7 @@ import org.junit.jupiter.params.provider.ValueSource;
 /// - An HTML comment `exit N` after the output requires a command that fails with that status.
 /// - With a first line `# Needs ...; covered by SomeIT.`, nothing runs, and that test class must exist.
 /// - With a first line such as `# On alpha and bravo`, the block runs on each of the hosts alpha, bravo or charlie,
-///   which have their own shell, directory, name and address. `QuorumHostsIT` runs these blocks of the quorum's guide
-///   in three network namespaces.
+///   which have their own shell, directory, name and address.
 /// - An HTML comment that begins with `sh:` runs too. Use it for guest activity, or to check a result.
 @NeedsRoot
 class ManualIT {
@@ -62,7 +61,6 @@ class ManualIT {
                 "http",
                 "filters",
                 "daemon",
-                "quorum",
                 "quorum-reference",
                 "colo",
                 "colo-qmp",
@@ -93,7 +91,7 @@ class ManualIT {
                     assertTestExists(covered.group(1));
                 } else if (step.hosts().isEmpty()) {
                     follow(step, shell(network, ""), directory, showsAll);
-                } else if (!name.equals(QuorumHostsIT.PAGE)) {
+                } else {
                     for (String host : step.hosts()) {
                         follow(step, shell(network, host), directory.resolve(host), showsAll);
                     }

@@ -48,12 +48,15 @@ public record Layout(int version, long term, String server, long revision, Membe
     /// @param history has a generation for each open, which shows the writes that may have been lost before it
     /// @param owner the clients that may write
     public record Service(boolean inUse, Identity history, Optional<Ownership> owner) {
-        /// Returns the state after an open.
+        /// Returns the state after an open. The owner then outranks any that a deposed server has granted unseen.
         ///
         /// @param loss what the operator has accepted to lose
-        Service opened(WriteLoss loss) {
+        Service opened(long term, WriteLoss loss) {
             WriteLoss possible = loss.max(inUse ? WriteLoss.UNFLUSHED : WriteLoss.NONE);
-            return new Service(true, history.branch(possible.mark(Actor.nonce())), owner);
+            return new Service(
+                    true,
+                    history.branch(possible.mark(Actor.nonce())),
+                    owner.flatMap(it -> Ownership.grant(owner, it.group(), 0, term)));
         }
 
         Service closed() {

@@ -134,6 +134,21 @@ public final class OpenQuorum implements Closeable {
         return new Layout.Members(now.format(), now.threshold(), now.children(), joining, now.lagging());
     }
 
+    /// Returns whether the quorum is below its threshold only for want of other hosts. It does not block.
+    boolean lacksHosts(Layout.Members known) {
+        List<ChildStatus> members =
+                quorum.status().stream().filter(ChildStatus::isMember).toList();
+        List<String> lost = members.stream()
+                .filter(it -> it.state() == State.FAILED || it.state() == State.OFFLINE)
+                .map(it -> childOf(it, known).host())
+                .toList();
+        long lostHere = lost.stream()
+                .filter(it -> it.isEmpty() || it.equals(options.host()))
+                .count();
+        int spare = members.size() - quorum.options().threshold();
+        return lost.size() > spare && lostHere <= spare;
+    }
+
     private Child childOf(ChildStatus status, Layout.Members known) {
         return known.all().stream()
                 .filter(it -> options.sourceOf(it).equals(status.name()))

@@ -212,7 +212,7 @@ final class QuorumHost implements Closeable {
     private void open(Layout layout, RoleRule rule, @Nullable Child preferred)
             throws IOException, InterruptedException {
         exports.awaitClosed(options.ioTimeout());
-        if (layout.term() == 0) {
+        if (layout.term() == 0 && preferred == null) {
             NewDisk.requireCopies(
                     layout.members().children().stream().map(options::sourceOf).toList());
         }
@@ -223,7 +223,7 @@ final class QuorumHost implements Closeable {
             Layout opened = store.changeInTerm(
                     layout,
                     it -> (it.term() == 0 ? it.servedBy(it.server()) : it)
-                            .with(it.service().opened(loss)));
+                            .with(it.service().opened(it.term(), loss)));
             next = new Serving(quorum, opened, store, links, volume);
             links.publish();
         } catch (IOException | InterruptedException e) {

@@ -27,6 +27,9 @@ final class Serving implements VolumeAuthority {
     private final HostVolume volume;
     private volatile @Nullable PrimaryVolume primary;
 
+    /// Whether the route has ended because other hosts are missing.
+    private volatile boolean isSuspended;
+
     /// The size that the clients have been offered, in bytes.
     private long size;
 
@@ -47,13 +50,14 @@ final class Serving implements VolumeAuthority {
         return !store.get().hasTermOf(opened);
     }
 
-    /// Begins to serve the clients, or lets them follow a resize.
+    /// Begins to serve the clients, resumes that, or lets them follow a resize.
     ///
     /// @param server has the exports for the clients of other hosts
     void route(String name, NbdServer server) throws InterruptedException {
-        if (primary != null && size == quorum.disk.size()) {
+        if (isSuspended ? mustWait() : primary != null && size == quorum.disk.size()) {
             return;
         }
+        isSuspended = false;
         unroute();
         size = quorum.disk.size();
         VolumeDisk disk = new VolumeDisk(name, quorum.disk);
@@ -73,6 +77,21 @@ final class Serving implements VolumeAuthority {
             ended.close();
             volume.volume().endRoute(ended);
             ended.awaitFenced();
+        }
+    }
+
+    private boolean mustWait() {
+        return isDeposed() || quorum.lacksHosts(store.get().members());
+    }
+
+    /// Ends the route if a request has failed for want of other hosts, so that it waits for them or for a successor.
+    @Override
+    public void awaitHandled() {
+        PrimaryVolume failed = primary;
+        if (failed != null && mustWait()) {
+            failed.close();
+            volume.volume().endRoute(failed);
+            isSuspended = true;
         }
     }
 
