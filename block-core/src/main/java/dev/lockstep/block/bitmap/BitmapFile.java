@@ -233,7 +233,7 @@ public final class BitmapFile implements BitmapKeeper {
         }
     }
 
-    private static void write(DirtyBitmap bitmap, DataOutputStream out) throws IOException {
+    static void write(DirtyBitmap bitmap, DataOutputStream out) throws IOException {
         byte[] name = bitmap.name().getBytes(StandardCharsets.UTF_8);
         out.writeShort(name.length);
         out.write(name);
@@ -286,7 +286,7 @@ public final class BitmapFile implements BitmapKeeper {
 
     /// @param current whether the disk has not been written since the bitmap was stored
     /// @param fits whether the disk's size is unchanged and no edit is missing
-    private static DirtyBitmap read(DataInputStream in, long size, long room, boolean current, boolean fits)
+    static DirtyBitmap read(DataInputStream in, long size, long room, boolean current, boolean fits)
             throws IOException {
         int nameBytes = in.readUnsignedShort();
         if (nameBytes > NAME_BYTES_MAX) {

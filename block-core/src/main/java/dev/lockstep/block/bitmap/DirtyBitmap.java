@@ -286,10 +286,25 @@ public final class DirtyBitmap {
         State _ = state.updateAndGet(now -> now.with(now.marks.keptIn(place)));
     }
 
-    /// Adapts to a new disk size. An added range is clean.
+    /// Returns a persistent bitmap with another granularity or size, which covers the marks in memory.
+    DirtyBitmap copy(int otherBits, long diskBytes) {
+        ClusterBitmap marks = marked();
+        var bits = new ClusterBitmap(count(diskBytes, otherBits));
+        DirtyBitmap copy = read(name, otherBits, isEnabled(), consistent, bits);
+        for (long at = marks.nextSet(0), end; at < marks.size(); at = marks.nextSet(end)) {
+            end = marks.nextClear(at + 1);
+            copy.mark(at << granularityBits, (end - at) << granularityBits);
+        }
+        copy.rememberShrink(shrunkFrom);
+        return copy;
+    }
+
+    /// Adapts to a new disk size. An added range is clean. Requests may be in flight.
     void resize(long diskBytes) {
         long count = consistent ? count(diskBytes, granularityBits) : 0;
-        State _ = state.updateAndGet(now -> now.resized(count));
+        State before = state.getAndUpdate(now -> now.resized(count));
+        // A mark may have reached the former bits while they were being copied.
+        state.get().target().setAll(before.target());
     }
 
     /// Whether `now`, read from storage after a reopen, is the continuation of this bitmap.

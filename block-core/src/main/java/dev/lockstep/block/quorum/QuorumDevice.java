@@ -1,6 +1,5 @@
 package dev.lockstep.block.quorum;
 
-import dev.lockstep.block.quorum.member.Reshaping;
 import dev.lockstep.block.AbandonableCalls;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
@@ -13,12 +12,15 @@ import dev.lockstep.block.Polling;
 import dev.lockstep.block.RangeSet;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.WriteRecord;
+import dev.lockstep.block.bitmap.Bitmapped;
+import dev.lockstep.block.bitmap.DirtyBitmaps;
 import dev.lockstep.block.file.ImageSite;
 import dev.lockstep.block.graph.ExportIdentity;
 import dev.lockstep.block.graph.Redundant;
 import dev.lockstep.block.graph.Resizable;
 import dev.lockstep.block.quorum.member.Membership;
 import dev.lockstep.block.quorum.member.QuorumSize;
+import dev.lockstep.block.quorum.member.Reshaping;
 import dev.lockstep.block.quorum.state.LocalSite;
 import dev.lockstep.block.quorum.state.StateCopy;
 import dev.lockstep.block.quorum.vote.ChildIo;
@@ -45,7 +47,7 @@ import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// A device that keeps identical copies of a disk on several children. See the package description.
-public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
+public final class QuorumDevice implements BlockDevice, Redundant, Resizable, Bitmapped {
     /// The maximum number of children. Each costs one virtual thread per request.
     public static final int CHILDREN_MAX = Membership.CHILDREN_MAX;
 
@@ -149,7 +151,8 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
 
     /// Returns the options, with the present threshold.
     public QuorumOptions options() {
-        return new QuorumOptions(io.settings.threshold(), options.readPattern(), options.rewriteCorrupted(), options.blkverify());
+        return new QuorumOptions(
+                io.settings.threshold(), options.readPattern(), options.rewriteCorrupted(), options.blkverify());
     }
 
     /// Returns whether [#attach] or [#detach] has set the threshold, so that the options of a start may have another.
@@ -396,6 +399,19 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
     }
 
     @Override
+    public DirtyBitmaps bitmaps() {
+        return ledger.bitmaps.live;
+    }
+
+    @Override
+    public void storeBitmaps() throws BlockException {
+        if (ledger.bitmaps.takeEdits()) {
+            boolean _ = membership.followChildren();
+            io.store.storeMarks();
+        }
+    }
+
+    @Override
     public String description() {
         return io.description();
     }
@@ -548,6 +564,7 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
             if (isClean) {
                 flush();
                 io.checksums.writeAll();
+                boolean _ = ledger.bitmaps.takeEdits();
             }
         } catch (BlockException _) {
             // The failure has been reported, and the next start recovers as after a crash.

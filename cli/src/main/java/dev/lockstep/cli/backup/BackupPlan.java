@@ -61,7 +61,8 @@ record BackupPlan(Source source, List<Base> bases, @Nullable String fullReason) 
     }
 
     private static @Nullable String bitmapObstacle(Source.Part part, Manifest.Disk previous, JsonNode bitmap) {
-        if (previous.sizeBytes() != part.sizeBytes()) {
+        boolean hasGrown = previous.sizeBytes() < part.sizeBytes();
+        if (previous.sizeBytes() != part.sizeBytes() && !(hasGrown && part.marksGrowth())) {
             return "the size of %s has changed".formatted(part.name());
         }
         if (!previous.lost().isEmpty()) {

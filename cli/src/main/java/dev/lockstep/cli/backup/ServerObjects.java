@@ -52,7 +52,7 @@ record ServerObjects(Server server, String prefix) {
             server.execute("block-dirty-bitmap-add", bitmap(node, name));
             // The server's own advice is for clients of its monitor.
             notPersistent = e.description().contains("persistent=false")
-                    ? "only an image in a regular file, or a qcow2 image, can store a dirty bitmap, and only in its format node"
+                    ? "only a writable quorum with a state, or the format node of a regular file or a qcow2 image, can store a dirty bitmap"
                     : e.description();
         }
         server.execute(

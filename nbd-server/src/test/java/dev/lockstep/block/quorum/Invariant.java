@@ -20,6 +20,8 @@ enum Invariant {
     CHECKSUMS,
     /// A server that has been taken over acknowledges no new write.
     FENCING,
+    /// A persistent dirty bitmap survives, and marks every sector that has changed since it was added.
+    BACKUP,
     /// A clean restart reads a bounded amount of each child, and writes no data.
     COST;
 

@@ -35,6 +35,7 @@ final class QuorumHistory implements AutoCloseable {
     private final HistoryRot rot;
     private final HistoryTakeovers takeovers;
     private final HistoryAdministration administration;
+    private final HistoryBackups backups;
 
     QuorumHistory(long seed, Path directory, Variant variant) throws IOException {
         this.variant = variant;
@@ -47,6 +48,7 @@ final class QuorumHistory implements AutoCloseable {
         rot = new HistoryRot(rig, guest, operator);
         takeovers = new HistoryTakeovers(rig, guest, operator, rot);
         administration = new HistoryAdministration(rig, guest, operator, variant == Variant.PLANTED_REFUSAL);
+        backups = new HistoryBackups(rig);
     }
 
     void run() throws IOException {
@@ -63,6 +65,7 @@ final class QuorumHistory implements AutoCloseable {
         }
         operator.restartCleanly();
         guest.readEverything();
+        backups.run();
     }
 
     /// Returns the layout, the moves so far, and the status.
@@ -105,6 +108,7 @@ final class QuorumHistory implements AutoCloseable {
             case 43 -> rot.damageTable();
             case 44 -> rot.returnZeroes(child);
             case 45, 46, 47 -> takeOver();
+            case 48, 49, 50 -> backups.run();
             default -> guest.anyRead().run();
         }
     }

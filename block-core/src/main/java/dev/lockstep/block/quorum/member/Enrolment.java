@@ -152,6 +152,7 @@ final class Enrolment {
             ledger.checks.uncheck(unproven);
             kept.addAll(unproven);
         }
+        boolean _ = ledger.bitmaps.markChange(kept);
         ledger.distrust(voter, kept);
     }
 
@@ -278,7 +279,6 @@ final class Enrolment {
         List<Voter> tooShort = admitted.stream()
                 .filter(it -> io.settings.writes() && it.gate().size() < size)
                 .toList();
-        var _ = io.hold(
-                tooShort, 0, Operation.WRITE, 0, size, (_, it) -> QuorumSize.catchUp(it, size));
+        var _ = io.hold(tooShort, 0, Operation.WRITE, 0, size, (_, it) -> QuorumSize.catchUp(it, size));
     }
 }

@@ -203,9 +203,13 @@ final class Recovery {
         warnIfMinorityIsUnseen(record);
         long stateless =
                 arrivals.stream().filter(it -> it.state().record() == null).count();
-        return io.store.named == null
+        boolean mayBeBypassed = io.store.named == null
                 && io.settings.isMajorityOf(arrivals.size())
                 && stateless >= io.settings.threshold();
+        if (mayBeBypassed || (io.store.named == null && stateless == arrivals.size())) {
+            ledger.bitmaps.markAll();
+        }
+        return mayBeBypassed;
     }
 
     /// A missing child cannot be compared, so only the operator can tell a first start from a wrong `state`.

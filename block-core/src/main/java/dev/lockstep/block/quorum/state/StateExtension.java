@@ -5,6 +5,7 @@ import dev.lockstep.block.file.FileVersion;
 import java.io.DataInputStream;
 import java.io.DataOutputStream;
 import java.io.IOException;
+import java.nio.ByteBuffer;
 import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
@@ -19,9 +20,16 @@ import org.jspecify.annotations.Nullable;
 /// @param unchecked where the checksums must be computed from the data
 /// @param stale for the ID of each state file with checksums, where those are invalid
 /// @param switchedTo names the image that has the disk's later writes, for an operator; empty if the quorum has them
+/// @param bitmaps the encoded [dev.lockstep.block.bitmap.BitmapCopies], which no thread changes
 public record StateExtension(
-        RangeSet unchecked, Map<Long, RangeSet> stale, List<Succession> successions, String switchedTo, Roster roster) {
-    public static final StateExtension NONE = new StateExtension(new RangeSet(), Map.of(), List.of(), "", Roster.NONE);
+        RangeSet unchecked,
+        Map<Long, RangeSet> stale,
+        List<Succession> successions,
+        String switchedTo,
+        Roster roster,
+        ByteBuffer bitmaps) {
+    public static final StateExtension NONE =
+            new StateExtension(new RangeSet(), Map.of(), List.of(), "", Roster.NONE, ByteBuffer.allocate(0));
 
     /// The origin of a child that `quorum replace` or `quorum add` has added.
     ///
@@ -53,6 +61,10 @@ public record StateExtension(
         }
         out.writeUTF(switchedTo);
         roster.write(out);
+        // The missed ranges matter more. Without its bitmap, the next backup is full.
+        int length = out.size() + Integer.BYTES + bitmaps.limit() <= StateLayout.SLOT_BYTES ? bitmaps.limit() : 0;
+        out.writeInt(length);
+        out.write(bitmaps.array(), bitmaps.arrayOffset(), length);
     }
 
     static StateExtension read(DataInputStream in) throws IOException {
@@ -67,7 +79,8 @@ public record StateExtension(
         }
         String switchedTo = in.readUTF();
         Roster roster = in.available() > 0 ? Roster.read(in) : Roster.NONE;
-        return new StateExtension(unchecked, stale, successions, switchedTo, roster);
+        byte[] bitmaps = in.readNBytes(in.available() > 0 ? Math.max(0, in.readInt()) : 0);
+        return new StateExtension(unchecked, stale, successions, switchedTo, roster, ByteBuffer.wrap(bitmaps));
     }
 
     static void writeImages(DataOutputStream out, List<ChildImage> images) throws IOException {

@@ -76,7 +76,7 @@ public final class ChecksumLedger {
     }
 
     /// Makes a change that takes over from the marks of the write-intent bitmap.
-    private void invalidate(Runnable change) {
+    void invalidate(Runnable change) {
         neededChanges = ledger.query(() -> {
             ledger.update(change);
             return ledger.changes();
@@ -118,8 +118,9 @@ public final class ChecksumLedger {
         }
     }
 
-    /// Has the whole disk compared.
+    /// Has the whole disk compared, because it may have other data than the quorum has written.
     public void uncheckAll() {
+        ledger.bitmaps.markAll();
         uncheck(RangeSet.of(0, ledger.size()));
     }
 
@@ -251,6 +252,12 @@ public final class ChecksumLedger {
                 stale.put(server.id, ledger.copyWithinDisk(copy.stale));
             }
         }
-        return new StateExtension(ledger.copyWithinDisk(stored), stale, successions, ledger.switchedTo, ledger.roster);
+        return new StateExtension(
+                ledger.copyWithinDisk(stored),
+                stale,
+                successions,
+                ledger.switchedTo,
+                ledger.roster,
+                ledger.bitmaps.encoded());
     }
 }

@@ -248,6 +248,10 @@ public final class Comparison {
     /// Reports the findings, makes the repairs that the policy allows, and updates the ledger.
     public void apply() throws BlockException {
         RangeSet settled = io.settings.writes() ? unsettled.without(undecided) : new RangeSet();
+        if (!settled.isEmpty() && ledger.bitmaps.markChange(settled)) {
+            // A backup may have another version than the one that is kept now.
+            io.store.storeMarks();
+        }
         long losses = ledger.flushes.losses();
         List<Voter> unflushed = new ArrayList<>();
         for (Findings child : children) {

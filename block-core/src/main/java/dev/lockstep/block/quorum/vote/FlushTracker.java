@@ -120,6 +120,7 @@ public final class FlushTracker {
         if (!lost.isEmpty()) {
             ledger.miss(voter, lost);
             ledger.diverge();
+            boolean _ = ledger.bitmaps.markChange(lost.without(voter.missed));
             if (ledger.checks.isEnabled()) {
                 // Where the child stays current, the checksums may be those of writes that no child has any more.
                 ledger.checks.uncheck(lost.without(voter.missed));

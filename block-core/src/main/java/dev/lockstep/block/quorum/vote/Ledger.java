@@ -1,11 +1,11 @@
 package dev.lockstep.block.quorum.vote;
 
-import dev.lockstep.block.quorum.state.Roster;
 import dev.lockstep.block.RangeSet;
 import dev.lockstep.block.RangeSet.Run;
 import dev.lockstep.block.intent.WriteIntentFile;
 import dev.lockstep.block.quorum.state.ChildImage;
 import dev.lockstep.block.quorum.state.RegionSet;
+import dev.lockstep.block.quorum.state.Roster;
 import dev.lockstep.block.quorum.state.StateRecord;
 import java.util.ArrayList;
 import java.util.Arrays;
@@ -48,6 +48,8 @@ public final class Ledger {
     public final FlushTracker flushes = new FlushTracker(this, lock.newCondition());
 
     public final ChecksumLedger checks;
+
+    public final BitmapLedger bitmaps = new BitmapLedger(this);
 
     /// The note on the image to which the disk has switched, as the state stores it.
     public volatile String switchedTo = "";
@@ -120,6 +122,7 @@ public final class Ledger {
             long before = size;
             size = bytes;
             checks.resize(before, bytes);
+            bitmaps.resize(bytes);
             RangeSet beyond = RangeSet.of(bytes, Long.MAX_VALUE);
             unsettled.removeAll(beyond);
             for (Voter voter : all) {
@@ -200,6 +203,7 @@ public final class Ledger {
             if (checks.isEnabled()) {
                 checks.uncheck(ranges);
             }
+            boolean _ = bitmaps.markChange(ranges);
         });
     }
 
@@ -260,6 +264,7 @@ public final class Ledger {
         update(() -> {
             excluded.addAll(record.excluded());
             switchedTo = record.extension().switchedTo();
+            bitmaps.load(record.extension().bitmaps());
             for (int index = 0; index < Math.min(RECENT_WRITES, record.recent().size()); index++) {
                 recent[index] = record.recent().get(index);
             }

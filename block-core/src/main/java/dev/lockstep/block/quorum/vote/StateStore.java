@@ -179,13 +179,12 @@ public final class StateStore {
     private void openCopies() throws BlockException {
         BitmapImage started = bitmap;
         if (started == null) {
-            started = new BitmapImage((ledger.size() / GROWTH_BYTES + 2) * GROWTH_BYTES, () -> {
-                boolean _ = isStarted() && trySync();
-            });
+            started = new BitmapImage((ledger.size() / GROWTH_BYTES + 2) * GROWTH_BYTES, this::storeIntents);
             long sequence = (StateRecord.starts(last.sequence()) + 1) << Integer.SIZE;
             last = ledger.record(last.quorum(), sequence, true, started.diskBytes, last.history(), last.minority());
             started.intents.settle(last.baseline());
             bitmap = started;
+            ledger.bitmaps.isStored = true;
         }
         awaitPredecessors();
         reopenCopies(started);
@@ -206,6 +205,13 @@ public final class StateStore {
             copy.isOptional = false;
         }
         hasTriedServerFile |= server.copy != null;
+    }
+
+    /// Only a dirty bitmap needs the marks for an acknowledged write. After a failure, writes then wait for a store.
+    private void storeIntents() {
+        if (isStarted() && !trySync() && ledger.bitmaps.isRecording()) {
+            ledger.mark(() -> {});
+        }
     }
 
     private boolean needsServerFile() {
@@ -287,20 +293,22 @@ public final class StateStore {
 
     /// Stores the marks of the ledger, and durably marks a range that is about to be written.
     void intend(long offset, long length) throws BlockException {
-        storeMarks();
+        ledger.bitmaps.markWrite(offset, length);
         BitmapImage started = bitmap;
         if (started != null && offset < started.diskBytes) {
             started.intents.mark(offset, Math.min(length, started.diskBytes - offset));
         }
+        storeMarks();
     }
 
     /// Does what [#intend] does, or returns false if that needs I/O.
     boolean intendNow(long offset, long length) {
+        ledger.bitmaps.markWrite(offset, length);
         BitmapImage started = bitmap;
         return started == null
-                || (storedMarks >= ledger.marks()
-                        && offset + length <= started.diskBytes
-                        && started.intents.markNow(offset, length));
+                || (offset + length <= started.diskBytes
+                        && started.intents.markNow(offset, length)
+                        && storedMarks >= ledger.marks());
     }
 
     /// Returns once all missed writes that the ledger has recorded so far are stored.
@@ -350,6 +358,8 @@ public final class StateStore {
             return;
         }
         if (sweptWrites.getAndSet(ledger.writes()) != sweptWrites.get()) {
+            // A region is idle only if its writes have ended before the previous sweep, so this store has them.
+            ledger.bitmaps.storeBeforeSweep();
             ledger.update(() -> {});
             boolean _ = trySync();
             // Only the next record shows that the children have received this one.
@@ -496,6 +506,7 @@ public final class StateStore {
     }
 
     private StateRecord nextRecord() {
+        ledger.bitmaps.encodeIfDue();
         // The caller has read the marks before, so a store that covers a divergence also counts it.
         long marks = ledger.divergences();
         List<StateRecord.Generation> history = new ArrayList<>(last.history());
