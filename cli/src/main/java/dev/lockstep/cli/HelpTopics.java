@@ -29,7 +29,7 @@ final class HelpTopics {
                     NODES, "Peers", "listen peer peer-monitor secondary secondary-monitor node member min-replicas"),
             new Section(NODES, "Clients", "export vhost-user-blk client-timeout"),
             new Section(NODES, "Replication", "mode sync auto-resync resync-rate keep-diverged force"),
-            new Section(NODES, "Scrubs", "scrub-interval scrub-rate verify-every"),
+            new Section(NODES + ",nbd,daemon", "Scrubs", "scrub-interval scrub-rate verify-every"),
             new Section(NODES, "Checkpoints", "checkpoint-every buffers buffer-limit durable on-full-buffers"),
             new Section(
                     NODES,

@@ -1,5 +1,7 @@
 package dev.lockstep.control;
 
+import dev.lockstep.block.quorum.QuorumDevice;
+import dev.lockstep.scrub.ScrubSettings;
 import dev.lockstep.block.Attempts;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.Closer;
@@ -98,6 +100,7 @@ public final class Daemon implements Closeable {
     private final Map<String, Command<?>> commands = new TreeMap<>();
     private final Map<String, ObjectNode> chardevs = new ConcurrentHashMap<>();
     private volatile @Nullable IOException stopFailure;
+    private volatile @Nullable ScrubSettings scrubs;
 
     /// Creates a daemon without nodes, which cannot replicate to a hub.
     ///
@@ -219,6 +222,15 @@ public final class Daemon implements Closeable {
         replication.recover(node);
         corruptions.watch(node);
         quorums.watch(graph, node);
+        ScrubSettings settings = scrubs;
+        if (settings != null && node.bare() instanceof QuorumDevice quorum) {
+            boolean _ = quorum.scheduleScrubs(settings);
+        }
+    }
+
+    /// Scrubs each writable quorum that is opened or described from now on. A short-lived daemon does not call this.
+    public void scheduleScrubs(ScrubSettings settings) {
+        scrubs = settings;
     }
 
     /// Opens a node, which stays open until the daemon closes.

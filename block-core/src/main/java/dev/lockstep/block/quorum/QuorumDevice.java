@@ -1,5 +1,7 @@
 package dev.lockstep.block.quorum;
 
+import dev.lockstep.scrub.ScrubStatus;
+import dev.lockstep.scrub.ScrubSettings;
 import dev.lockstep.block.AbandonableCalls;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
@@ -299,7 +301,26 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable, Bi
         }
         upkeep.restoreChildren(_ -> repairs);
         admitChildren();
-        return new Verification(io, repairer, policy).run(progress);
+        long repairedBefore = upkeep.scrubbed.repairedBytes();
+        long undecided = new Verification(io, repairer, policy).run(progress);
+        if (repairs) {
+            upkeep.scrubbed.countVerification(repairedBefore);
+        }
+        return undecided;
+    }
+
+    /// Scrubs the quorum in the background from now on, and returns false if it is read-only and therefore does not.
+    public boolean scheduleScrubs(ScrubSettings settings) {
+        if (io.settings.writes()) {
+            upkeep.scrubbed.scrub.schedule(settings);
+            upkeep.wake();
+        }
+        return io.settings.writes();
+    }
+
+    /// Returns the last scrub and the progress of the present one. It does not block.
+    public ScrubStatus scrubStatus() {
+        return upkeep.scrubbed.scrub.status();
     }
 
     /// Prepares and overwrites a new child with the quorum's data, and then removes an old one. A failure keeps the old
@@ -559,6 +580,7 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable, Bi
             return;
         }
         boolean isIdle = upkeep.stop();
+        upkeep.scrubbed.scrub.save();
         boolean isClean = isIdle && io.store.isStarted();
         try {
             if (isClean) {

@@ -29,9 +29,9 @@ import java.util.function.Predicate;
 import java.util.stream.Stream;
 
 /// The background work of a quorum: it takes children back, resynchronises them, computes the missing checksums,
-/// and maintains the state files.
+/// scrubs, and maintains the state files.
 ///
-/// Its thread runs while the quorum has a state, an export or a fault, so any other quorum that is never closed
+/// Its thread runs while the quorum has a state, an export, a fault or a schedule, so any other quorum that is never closed
 /// does not keep one.
 final class Upkeep {
     private static final Duration INTERVAL = Duration.ofSeconds(1);
@@ -50,6 +50,7 @@ final class Upkeep {
     private final Membership membership;
     private final Repairer repairer;
     final Backfill backfill;
+    final QuorumScrub scrubbed;
     private final Semaphore running = new Semaphore(1);
     private final CountDownLatch stopped = new CountDownLatch(1);
 
@@ -74,6 +75,7 @@ final class Upkeep {
         this.membership = membership;
         this.repairer = repairer;
         backfill = new Backfill(io, repairer);
+        scrubbed = new QuorumScrub(io, repairer, () -> stopped.getCount() == 0);
         ledger = io.ledger;
     }
 
@@ -102,6 +104,7 @@ final class Upkeep {
 
     private boolean isNeeded() {
         return io.store.isStarted()
+                || scrubbed.scrub.isEnabled()
                 || (io.settings.writes() && pendingBytes(candidates()) > 0)
                 || ledger.voters().stream().anyMatch(it -> it.isRemote() || !it.isWorking());
     }
@@ -150,7 +153,11 @@ final class Upkeep {
                 return true;
             }
             completeReplacement();
-            return backfill() || hasChecksumsToWrite;
+            if (backfill() || hasChecksumsToWrite) {
+                return true;
+            }
+            scrubbed.scrub.advance();
+            return false;
         } catch (BlockException e) {
             ChildIo.LOG.debug("{}: the resync is repeated later", io.description(), e);
             return false;

@@ -1,5 +1,7 @@
 package dev.lockstep.cli.daemon;
 
+import dev.lockstep.scrub.ScrubSettings;
+import dev.lockstep.cli.common.ScrubOptions;
 import dev.lockstep.block.Urls;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.cli.common.CalledAs;
@@ -116,6 +118,9 @@ public final class DaemonCommand implements Callable<Integer> {
             description = "Ignored, for compatibility with QEMU. Use -v for more logging.")
     @SuppressWarnings("UnusedVariable")
     private List<String> trace = new ArrayList<>();
+
+    @Mixin
+    private ScrubOptions scrub = new ScrubOptions();
 
     @Mixin
     private MetricsOption metrics = new MetricsOption();
@@ -263,9 +268,11 @@ public final class DaemonCommand implements Callable<Integer> {
     }
 
     private ServerProcess.Server start() throws IOException, InterruptedException {
+        ScrubSettings scrubs = scrub.settings();
         StartNodes nodes = startNodes();
         QmpServer monitor = new QmpServer(CalledAs.PROCESS.qmpVersion(), InstantSource.system());
         Daemon daemon = new Daemon(monitor, Agent::start);
+        daemon.scheduleScrubs(scrubs);
         Running running =
                 new Running(monitor, daemon, new Monitors(monitor, daemon, new StandardChannel(), insecure), nodes);
         boolean done = false;

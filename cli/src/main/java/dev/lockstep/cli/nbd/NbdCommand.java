@@ -297,6 +297,7 @@ public final class NbdCommand implements Callable<Integer> {
         KernelDevice attached = null;
         boolean done = false;
         try {
+            monitor.scheduleScrubs(opened);
             Export export = null;
             Exports exports;
             if (opened == null) {

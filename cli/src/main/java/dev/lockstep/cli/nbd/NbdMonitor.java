@@ -1,5 +1,10 @@
 package dev.lockstep.cli.nbd;
 
+import java.util.List;
+import dev.lockstep.block.quorum.QuorumDevice;
+import dev.lockstep.block.graph.Node;
+import dev.lockstep.scrub.ScrubSettings;
+import dev.lockstep.cli.common.ScrubOptions;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.cli.common.CalledAs;
 import dev.lockstep.cli.common.UsageError;
@@ -38,6 +43,9 @@ final class NbdMonitor implements Closeable {
     private @Nullable Address address;
 
     @Mixin
+    private ScrubOptions scrub = new ScrubOptions();
+
+    @Mixin
     private MetricsOption metrics = new MetricsOption();
 
     private @Nullable Running running;
@@ -48,6 +56,7 @@ final class NbdMonitor implements Closeable {
 
     /// Rejects invalid combinations of options before anything is opened.
     void check() {
+        ScrubSettings _ = scrub.settings();
         if (address != null && !address.isLoopback()) {
             throw new UsageError(
                     "--monitor %s would be reachable from other hosts without authentication; use a".formatted(address)
@@ -67,6 +76,7 @@ final class NbdMonitor implements Closeable {
         running = started;
         started.daemon().borrowObjects(objects);
         started.daemon().declareOtherServer();
+        started.daemon().scheduleScrubs(scrub.settings());
         return started.daemon().graph();
     }
 
@@ -90,6 +100,20 @@ final class NbdMonitor implements Closeable {
         if (running != null) {
             image.options().forEach(running.daemon()::describe);
             image.leaveToGraph();
+        }
+    }
+
+    /// Scrubs the writable quorums of the disk, also without a monitor.
+    ///
+    /// @param image null for a directory
+    /// @throws UsageError if the options of scrubs have no effect
+    void scheduleScrubs(@Nullable OpenImage image) {
+        boolean takesEffect = address != null;
+        for (Node node : image == null ? List.<Node>of() : image.graph().nodes()) {
+            takesEffect |= node.bare() instanceof QuorumDevice quorum && quorum.scheduleScrubs(scrub.settings());
+        }
+        if (scrub.isGiven() && !takesEffect) {
+            throw new UsageError("--scrub-interval and --scrub-rate need a writable quorum: omit them");
         }
     }
 

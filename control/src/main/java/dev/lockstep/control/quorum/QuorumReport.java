@@ -81,6 +81,7 @@ public record QuorumReport(Graph graph) {
                 .put("checksums", unchecked.isPresent());
         quorum.id().ifPresent(id -> entry.put("uuid", id.toString()));
         unchecked.ifPresent(bytes -> entry.put("unchecked-bytes", bytes));
+        entry.set("scrub", Json.of(quorum.scrubStatus()));
         entry.putArray("children").addAll(children);
         quorum.stateFiles().forEach(entry.putArray("state-files")::add);
         problems.forEach(entry.putArray("state-problems")::add);

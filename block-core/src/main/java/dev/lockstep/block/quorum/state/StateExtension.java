@@ -1,5 +1,6 @@
 package dev.lockstep.block.quorum.state;
 
+import dev.lockstep.scrub.ScrubRecord;
 import dev.lockstep.block.RangeSet;
 import dev.lockstep.block.file.FileVersion;
 import java.io.DataInputStream;
@@ -27,9 +28,10 @@ public record StateExtension(
         List<Succession> successions,
         String switchedTo,
         Roster roster,
+        ScrubRecord scrub,
         ByteBuffer bitmaps) {
     public static final StateExtension NONE =
-            new StateExtension(new RangeSet(), Map.of(), List.of(), "", Roster.NONE, ByteBuffer.allocate(0));
+            new StateExtension(new RangeSet(), Map.of(), List.of(), "", Roster.NONE, ScrubRecord.NONE, ByteBuffer.allocate(0));
 
     /// The origin of a child that `quorum replace` or `quorum add` has added.
     ///
@@ -61,6 +63,7 @@ public record StateExtension(
         }
         out.writeUTF(switchedTo);
         roster.write(out);
+        out.writeUTF(scrub.format());
         // The missed ranges matter more. Without its bitmap, the next backup is full.
         int length = out.size() + Integer.BYTES + bitmaps.limit() <= StateLayout.SLOT_BYTES ? bitmaps.limit() : 0;
         out.writeInt(length);
@@ -79,8 +82,9 @@ public record StateExtension(
         }
         String switchedTo = in.readUTF();
         Roster roster = in.available() > 0 ? Roster.read(in) : Roster.NONE;
+        ScrubRecord scrub = ScrubRecord.parse(in.available() > 0 ? in.readUTF() : "");
         byte[] bitmaps = in.readNBytes(in.available() > 0 ? Math.max(0, in.readInt()) : 0);
-        return new StateExtension(unchecked, stale, successions, switchedTo, roster, ByteBuffer.wrap(bitmaps));
+        return new StateExtension(unchecked, stale, successions, switchedTo, roster, scrub, ByteBuffer.wrap(bitmaps));
     }
 
     static void writeImages(DataOutputStream out, List<ChildImage> images) throws IOException {

@@ -258,6 +258,7 @@ public final class ChecksumLedger {
                 successions,
                 ledger.switchedTo,
                 ledger.roster,
+                ledger.scrub,
                 ledger.bitmaps.encoded());
     }
 }

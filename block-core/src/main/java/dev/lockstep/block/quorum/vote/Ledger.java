@@ -1,5 +1,6 @@
 package dev.lockstep.block.quorum.vote;
 
+import dev.lockstep.scrub.ScrubRecord;
 import dev.lockstep.block.RangeSet;
 import dev.lockstep.block.RangeSet.Run;
 import dev.lockstep.block.intent.WriteIntentFile;
@@ -53,6 +54,9 @@ public final class Ledger {
 
     /// The note on the image to which the disk has switched, as the state stores it.
     public volatile String switchedTo = "";
+
+    /// The last scrub and the progress of the present one, as the state stores them.
+    public volatile ScrubRecord scrub = ScrubRecord.NONE;
 
     /// During a change of the members, it is already the new one.
     public volatile Roster roster = Roster.NONE;
@@ -264,6 +268,7 @@ public final class Ledger {
         update(() -> {
             excluded.addAll(record.excluded());
             switchedTo = record.extension().switchedTo();
+            scrub = record.extension().scrub();
             bitmaps.load(record.extension().bitmaps());
             for (int index = 0; index < Math.min(RECENT_WRITES, record.recent().size()); index++) {
                 recent[index] = record.recent().get(index);

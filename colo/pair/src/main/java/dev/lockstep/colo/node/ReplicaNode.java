@@ -84,6 +84,10 @@ public final class ReplicaNode implements Side, MemberNode {
         monitorAddress = options.monitor;
         options.tls.check();
         monitor = new ColoMonitor(() -> this);
+        if (hosting == null) {
+            // A disk may itself be a quorum.
+            monitor.daemon().scheduleScrubs(options.scrub.schedule());
+        }
         // The disks are opened first, so that no state file is left beside a disk that does not exist.
         DiskMarks marks = DiskMarks.read(options.disks);
         Closer disks = resources.add(new Closer());
