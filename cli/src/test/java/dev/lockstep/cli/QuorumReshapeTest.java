@@ -35,6 +35,8 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.api.parallel.Isolated;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
 
 /// `lockstep quorum add`, `remove` and `resize`. `@` in a command stands for the test's directory.
 @Slow
@@ -45,6 +47,7 @@ class QuorumReshapeTest {
     private static final String EXPORT = "nbd+unix:///?socket=@c.sock";
     private static final String WITH_EXPORT = "quorum:2/3:@a:@b:" + EXPORT;
     private static final String MONITOR = " --monitor unix:@qmp ";
+    private static final String SECRET = " --object secret,id=key,data=password ";
     private static final int SIZE = 1 << 20;
 
     @TempDir
@@ -191,6 +194,47 @@ class QuorumReshapeTest {
         expect(0, "The disk has 2097152 bytes.", "quorum resize " + WITH_EXPORT + " 2M");
         assertArrayEquals(Arrays.copyOf(data, 2 * SIZE), Arrays.copyOf(read("c"), 2 * SIZE));
         assertArrayEquals(Arrays.copyOf(data, 2 * SIZE), read("a"));
+    }
+
+    @Test
+    void the_size_is_that_of_a_format_above_the_quorum() {
+        expect(0, "", "img convert -f raw -O qcow2 @source " + THREE);
+
+        expect(1, "Pass that format with -f", "quorum resize " + THREE + " 1G");
+        expect(0, "The disk has 3145728 bytes.", "quorum resize -f qcow2 " + THREE + " +2M");
+
+        expect(0, "3145728", "img info -f qcow2 " + THREE);
+        expect(0, "No errors", "img check -f qcow2 " + THREE);
+    }
+
+    @Test
+    void the_size_is_that_of_an_encryption_above_the_quorum() {
+        expect(0, "", "img create" + SECRET + "-f luks -o key-secret=key,iter-time=10 " + MIRROR + " 1M");
+        String image = "--image-opts driver=luks,key-secret=key,file.filename=" + MIRROR;
+
+        expect(0, "The disk has 3145728 bytes.", "quorum resize" + SECRET + image + " 3M");
+
+        expect(0, "3145728", "img info" + SECRET + image);
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"qcow2", "luks"})
+    void children_with_a_format_gain_zeroes(String format) {
+        boolean isLuks = format.equals("luks");
+        String child = "driver=" + format + (isLuks ? ",key-secret=key" : "") + ",file.filename=@";
+        String mirror = "--image-opts driver=quorum,vote-threshold=1";
+        for (String index : List.of("0", "1")) {
+            String options = isLuks ? " -o key-secret=key,iter-time=10" : "";
+            expect(0, "", "img create" + SECRET + "-f " + format + options + " @" + index + " 1M");
+            mirror += ("," + child + index).replace(",", ",children." + index + ".");
+        }
+        expect(0, "", "io" + SECRET + "-c write\t0\t1M " + mirror);
+
+        expect(0, "The disk has 2097152 bytes.", "quorum resize" + SECRET + mirror + " 2M");
+
+        for (String index : List.of("0", "1")) {
+            expect(0, "", "io" + SECRET + "-r -c read\t-P\t0\t1M\t1M --image-opts " + child + index);
+        }
     }
 
     private void export(boolean resizes) throws IOException {

@@ -1,6 +1,5 @@
 package dev.lockstep.block.quorum;
 
-import java.util.concurrent.atomic.AtomicInteger;
 import dev.lockstep.block.quorum.QuorumOptions.ReadPattern;
 import dev.lockstep.block.quorum.state.HostStates;
 import dev.lockstep.block.quorum.vote.Comparison;
@@ -9,6 +8,7 @@ import dev.lockstep.block.quorum.vote.Settings;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
+import java.util.concurrent.atomic.AtomicInteger;
 import org.jspecify.annotations.Nullable;
 
 /// The settings of a quorum, including those that QEMU does not have.

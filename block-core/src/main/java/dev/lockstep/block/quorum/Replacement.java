@@ -1,19 +1,19 @@
 package dev.lockstep.block.quorum;
 
-import dev.lockstep.block.file.IoCall;
-import dev.lockstep.block.quorum.member.Reshaping;
-import org.jspecify.annotations.Nullable;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Polling;
 import dev.lockstep.block.RangeSet;
+import dev.lockstep.block.file.IoCall;
 import dev.lockstep.block.quorum.member.Membership;
+import dev.lockstep.block.quorum.member.Reshaping;
 import dev.lockstep.block.quorum.state.Participant;
 import dev.lockstep.block.quorum.vote.ChildIo;
 import dev.lockstep.block.quorum.vote.ChildSource;
 import dev.lockstep.block.quorum.vote.Fill;
 import dev.lockstep.block.quorum.vote.Voter;
 import java.io.IOException;
+import org.jspecify.annotations.Nullable;
 
 /// Replaces or adds one child of a quorum that may be in use. The state records the new child, so after an interruption the
 /// resync fills it, and the upkeep completes the replacement.

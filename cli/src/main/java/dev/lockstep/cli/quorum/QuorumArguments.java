@@ -1,6 +1,7 @@
 package dev.lockstep.cli.quorum;
 
 import dev.lockstep.block.open.Formats;
+import dev.lockstep.block.open.Options;
 import dev.lockstep.cli.common.MonitorClientOptions;
 import dev.lockstep.cli.common.ServerConfig;
 import dev.lockstep.cli.common.UsageError;
@@ -47,6 +48,12 @@ final class QuorumArguments extends MonitorClientOptions {
 
     boolean isJson() {
         return json;
+    }
+
+    /// Returns the options of a stopped quorum's image, with any formats above the quorum.
+    Options image(String name) {
+        Options image = dotted ? ImageText.parseOptions(name) : ImageText.parse(name);
+        return format == null || image.find("driver") != null ? image : image.with("driver", format);
     }
 
     boolean isRaw() {

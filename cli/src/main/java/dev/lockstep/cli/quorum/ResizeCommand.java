@@ -1,13 +1,17 @@
 package dev.lockstep.cli.quorum;
 
 import dev.lockstep.block.open.Numbers;
+import dev.lockstep.block.open.Options;
 import dev.lockstep.cli.common.UsageError;
+import dev.lockstep.image.JsonOptions;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.util.List;
+import java.util.Objects;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Parameters;
 import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// `lockstep quorum resize`.
 @Command(
@@ -44,6 +48,9 @@ final class ResizeCommand extends ChangeCommand {
 
     @Override
     JsonNode change(QuorumSession session, String size) throws IOException, InterruptedException {
+        if (session.isLocal()) {
+            openFormats(session, arguments.image(operands.getFirst()));
+        }
         boolean isRelative = size.startsWith("+");
         long before =
                 isRelative ? session.quorums().path(0).path("virtual-size").asLong() : 0;
@@ -55,6 +62,23 @@ final class ResizeCommand extends ChangeCommand {
                     "'%s' is not a size: write a number with K, M, G or T, as in 20G or +1G".formatted(size));
         }
         return session.runJob("quorum-resize", Json.object().put("size", bytes), !arguments.isJson());
+    }
+
+    /// Opens the layers above a stopped quorum, because the size is that of the highest.
+    ///
+    /// @return the node name of the image
+    private static String openFormats(QuorumSession session, Options image) throws IOException, InterruptedException {
+        if (!(image.find("file") instanceof Options file)) {
+            return Objects.requireNonNull(session.node());
+        }
+        String below = openFormats(session, file);
+        if (image.find("driver") == null) {
+            return below;
+        }
+        String name = "above" + below.replace("#", "");
+        ObjectNode layer = (ObjectNode) JsonOptions.json(image.with("file", below).with("node-name", name));
+        JsonNode _ = session.monitor().execute("blockdev-add", layer);
+        return name;
     }
 
     @Override

@@ -1,6 +1,5 @@
 package dev.lockstep.control.quorum;
 
-import org.jspecify.annotations.Nullable;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.graph.Gate;
@@ -28,6 +27,7 @@ import java.io.IOException;
 import java.util.Comparator;
 import java.util.List;
 import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
 import org.slf4j.LoggerFactory;
 
 /// Replaces or adds a child of a quorum, after it has checked that the new child may be overwritten.

@@ -274,7 +274,7 @@ public final class QuorumCommands {
 
     private void resize(Growth asked) throws IOException {
         Node node = names.node(asked.nodeName());
-        var growth = new DiskGrowth(nodes, idleQuorum(node), DiskGrowth.layersOf(graph, node));
+        var growth = new DiskGrowth(graph, nodes, idleQuorum(node), DiskGrowth.layersOf(graph, node));
         growth.check(asked.size());
         start(asked.jobId(), "quorum-resize", node, job -> growth.run(asked.size(), job::advance));
     }

@@ -2,7 +2,6 @@ package dev.lockstep.nbd.client;
 
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
-import dev.lockstep.block.graph.Resizable;
 import dev.lockstep.block.Attempts;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
@@ -18,6 +17,7 @@ import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.ClientWrites;
 import dev.lockstep.block.graph.ExportClient;
 import dev.lockstep.block.graph.ExportIdentity;
+import dev.lockstep.block.graph.Resizable;
 import dev.lockstep.block.graph.Startable;
 import dev.lockstep.block.open.ImagePin;
 import dev.lockstep.nbd.HeaderStyle;

@@ -136,6 +136,20 @@ final class HistoryDisk implements BlockDevice, Resizable {
         }
     }
 
+    /// Runs `quorum resize`, after which the new range must have zeroes on any kind of child.
+    void growForOperator(QuorumDevice quorum, long bytes) {
+        ExpectedDisk.Write growth = expected.beginGrowth(sector(size()), sector(bytes));
+        try {
+            send("resize to " + sector(bytes), () -> {
+                quorum.prepareGrowth(bytes, (_, _) -> {});
+                quorum.resize(bytes);
+            });
+            expected.endGrowth(growth, true, true);
+        } catch (BlockException _) {
+            expected.endGrowth(growth, false, true);
+        }
+    }
+
     @Override
     public void resize(long bytes) throws BlockException {
         grow(Math.max(bytes, size()));

@@ -78,6 +78,14 @@ final class HistoryRig implements AutoCloseable {
     @Nullable
     Succession succession;
 
+    /// The start command while it does not show that children are added and removed.
+    @Nullable
+    List<HistoryChild> unedited;
+
+    /// The child that the [#unedited] command lacks.
+    @Nullable
+    HistoryChild added;
+
     /// A planted loss: writes are acknowledged, and do not reach the quorum.
     boolean dropsWrites;
 
@@ -158,7 +166,7 @@ final class HistoryRig implements AutoCloseable {
     /// Returns the members, and the other child of a [#succession].
     List<HistoryChild> childrenInUse() {
         Stream<HistoryChild> pair = Stream.ofNullable(succession).flatMap(it -> Stream.of(it.old, it.next));
-        return Stream.concat(children.stream(), pair).distinct().toList();
+        return Stream.of(children.stream(), pair, Stream.ofNullable(added)).flatMap(it -> it).distinct().toList();
     }
 
     <T> T any(List<T> choices) {
@@ -223,7 +231,7 @@ final class HistoryRig implements AutoCloseable {
 
     /// Starts the quorum, and returns false if it was killed meanwhile, or has refused with a permit.
     boolean start() {
-        List<HistoryChild> command = new ArrayList<>(children);
+        List<HistoryChild> command = new ArrayList<>(Objects.requireNonNullElse(unedited, children));
         if (succession != null) {
             Collections.replaceAll(command, succession.next, succession.old);
         }
@@ -243,6 +251,10 @@ final class HistoryRig implements AutoCloseable {
 
     /// Updates the members from the status.
     void followSuccession() {
+        if (unedited != null) {
+            children.clear();
+            Stream.concat(unedited.stream(), Stream.ofNullable(added)).filter(server()::hasMember).forEach(children::add);
+        }
         if (succession != null) {
             Collections.replaceAll(children, succession.next, succession.old);
             affected = server().hasMember(succession.next) ? succession.next : succession.old;

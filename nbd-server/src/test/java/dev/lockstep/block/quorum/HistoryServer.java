@@ -90,7 +90,7 @@ final class HistoryServer {
     }
 
     boolean hasMember(HistoryChild child) {
-        return statusOf(child).filter(it -> it.replaces() == null).isPresent();
+        return statusOf(child).filter(ChildStatus::isMember).isPresent();
     }
 
     boolean isHealthy() {

@@ -36,6 +36,7 @@ final class QuorumHistory implements AutoCloseable {
     private final HistoryTakeovers takeovers;
     private final HistoryAdministration administration;
     private final HistoryBackups backups;
+    private final HistoryReshaping reshaping;
 
     QuorumHistory(long seed, Path directory, Variant variant) throws IOException {
         this.variant = variant;
@@ -45,6 +46,7 @@ final class QuorumHistory implements AutoCloseable {
         guest = new HistoryGuest(rig);
         operator = new HistoryOperator(rig, guest);
         outages = new HistoryOutages(rig, guest, operator, variant == Variant.HANGS);
+        reshaping = new HistoryReshaping(rig, guest, operator);
         rot = new HistoryRot(rig, guest, operator);
         takeovers = new HistoryTakeovers(rig, guest, operator, rot);
         administration = new HistoryAdministration(rig, guest, operator, variant == Variant.PLANTED_REFUSAL);
@@ -82,7 +84,7 @@ final class QuorumHistory implements AutoCloseable {
     private void move() throws IOException {
         Random random = rig.random;
         HistoryChild child = rig.affected != null && random.nextInt(4) > 0 ? rig.affected : rig.any(rig.children);
-        switch (random.nextInt(56)) {
+        switch (random.nextInt(62)) {
             case 0, 1, 2, 3, 4, 5, 6, 7 -> guest.anyWrite().run();
             case 8, 9, 10 -> guest.sendSeveral();
             case 11, 12, 13 -> guest.sendSeveral(rig.server()::runUpkeepRound, guest.growth());
@@ -109,6 +111,8 @@ final class QuorumHistory implements AutoCloseable {
             case 44 -> rot.returnZeroes(child);
             case 45, 46, 47 -> takeOver();
             case 48, 49, 50 -> backups.run();
+            case 51 -> reshaping.addAndRemove(child);
+            case 52, 53 -> reshaping.resize();
             default -> guest.anyRead().run();
         }
     }

@@ -1,14 +1,12 @@
 package dev.lockstep.block.quorum.member;
 
-import dev.lockstep.block.quorum.state.Roster;
-import dev.lockstep.block.quorum.state.Roster.Shape;
-import java.util.Comparator;
-import java.util.function.ToLongFunction;
 import dev.lockstep.block.AbandonableCalls;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.file.FileVersion;
 import dev.lockstep.block.quorum.state.ChildImage;
 import dev.lockstep.block.quorum.state.LocalSite;
+import dev.lockstep.block.quorum.state.Roster;
+import dev.lockstep.block.quorum.state.Roster.Shape;
 import dev.lockstep.block.quorum.state.StateCopy;
 import dev.lockstep.block.quorum.state.StateExtension.Succession;
 import dev.lockstep.block.quorum.state.StateRecord;
@@ -18,9 +16,11 @@ import dev.lockstep.block.quorum.vote.ServerState;
 import dev.lockstep.block.quorum.vote.Voter;
 import java.nio.file.Path;
 import java.util.ArrayList;
+import java.util.Comparator;
 import java.util.List;
 import java.util.Objects;
 import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.function.ToLongFunction;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
@@ -230,15 +230,15 @@ final class Lineup {
             boolean isRenamed = files.stream().anyMatch(image.version()::hasIdentityOf);
             if (child.replaces() == 0 && !isRenamed && !isGiven(record, child.id())) {
                 boolean isPlaced = follow(child, image, children);
-                if (!isPlaced && rosterOfServer().isChanged() && !child.definition().isEmpty()) {
+                // A command with enough children has this one under a new address.
+                boolean isLacking = children.size() - formerAmong(children, record).size() < record.memberCount();
+                if (!isPlaced && isLacking && rosterOfServer().isChanged() && !child.definition().isEmpty()) {
                     children.add(new Voter(given.getFirst().sibling(child.definition())));
                     isReshaped = true;
                 }
             }
         }
-        List<Voter> former = children.stream()
-                .filter(it -> rosterOfServer().isChanged() && isFormer(record, Voter.placeOf(it.source)))
-                .toList();
+        List<Voter> former = rosterOfServer().isChanged() ? formerAmong(children, record) : List.of();
         // Without the definition of its successor, a former child stays to be rejected with an explanation.
         if (children.size() - former.size() >= record.memberCount()) {
             for (Voter child : former) {
@@ -262,8 +262,9 @@ final class Lineup {
                 .anyMatch(it -> record.extension().roster().hasRemoved(it) && !isMember(record, it));
     }
 
-    private static boolean isFormer(StateRecord record, String place) {
-        return !isMember(record, place) && formerImages(record).anyMatch(it -> it.place().equals(place));
+    private static List<Voter> formerAmong(List<Voter> children, StateRecord record) {
+        List<String> places = formerImages(record).map(ChildImage::place).filter(it -> !isMember(record, it)).toList();
+        return children.stream().filter(it -> places.contains(Voter.placeOf(it.source))).toList();
     }
 
     /// Whether the given children have been restored together from before a replacement. Some of them have stored the

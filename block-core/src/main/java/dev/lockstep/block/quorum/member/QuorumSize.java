@@ -1,7 +1,5 @@
 package dev.lockstep.block.quorum.member;
 
-import java.util.Set;
-import java.util.concurrent.ConcurrentHashMap;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.RangeSet;
@@ -16,6 +14,8 @@ import dev.lockstep.block.quorum.vote.FaultListener.Operation;
 import dev.lockstep.block.quorum.vote.Voter;
 import java.time.Duration;
 import java.util.List;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicBoolean;
 import org.jspecify.annotations.Nullable;
 
@@ -46,6 +46,8 @@ public final class QuorumSize {
 
     /// Enlarges the exports and the encrypted files for a larger disk. Nothing grows unless all children can.
     public void makeRoom(long bytes) throws BlockException {
+        // An idle quorum may not have noticed that a child has failed.
+        var _ = io.flush(io.ledger.working(), 0);
         List<Voter> working = io.ledger.working();
         if (!io.reachThreshold(working)) {
             throw io.invalid(OFFLINE);

@@ -1,7 +1,7 @@
 package dev.lockstep.block.quorum.vote;
 
-import java.util.concurrent.atomic.AtomicInteger;
 import java.time.Duration;
+import java.util.concurrent.atomic.AtomicInteger;
 import org.jspecify.annotations.Nullable;
 
 /// The settings that the vote and the admission depend on. The option of the same name explains each.

@@ -1,7 +1,5 @@
 package dev.lockstep.block.quorum.vote;
 
-import java.util.stream.Stream;
-import dev.lockstep.block.quorum.state.Roster;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
@@ -18,6 +16,7 @@ import dev.lockstep.block.memory.NullDevice;
 import dev.lockstep.block.quorum.state.ChildImage;
 import dev.lockstep.block.quorum.state.Participant;
 import dev.lockstep.block.quorum.state.RegionSet;
+import dev.lockstep.block.quorum.state.Roster;
 import dev.lockstep.block.quorum.state.StateCopy;
 import dev.lockstep.block.quorum.state.StateExtension;
 import dev.lockstep.block.quorum.state.StateRecord;
@@ -29,6 +28,7 @@ import java.util.List;
 import java.util.Optional;
 import java.util.UUID;
 import java.util.concurrent.atomic.AtomicLong;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// One child of a quorum, whether it is open or not.

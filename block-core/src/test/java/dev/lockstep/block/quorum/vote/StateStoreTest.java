@@ -2,7 +2,6 @@ package dev.lockstep.block.quorum.vote;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
-import java.util.concurrent.atomic.AtomicInteger;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.file.ImageSite;
 import dev.lockstep.block.quorum.state.HostStates;
@@ -11,6 +10,7 @@ import dev.lockstep.block.quorum.state.StateCopy;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
+import java.util.concurrent.atomic.AtomicInteger;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
