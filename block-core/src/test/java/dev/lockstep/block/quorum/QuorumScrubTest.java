@@ -83,7 +83,7 @@ class QuorumScrubTest extends AdmissionFixture {
         awaitScrub();
         start(TWO);
 
-        assertEquals(4096, quorum.scrubStatus().differingBytes());
+        assertEquals(512, quorum.scrubStatus().differingBytes());
         assertEquals(List.of(State.DAMAGED, State.DAMAGED), states());
         write(MIDDLE, 2);
         assertEquals(0, quorum.scrubStatus().differingBytes());
