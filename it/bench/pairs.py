@@ -358,6 +358,26 @@ class UncheckedNodes(Nodes):
         return super().spawn("env", f"LOCKSTEP_JAVA_OPTS={os.environ.get('LOCKSTEP_JAVA_OPTS', '')} -Dlockstep.checksums=false", *command)
 
 
+class NewNodes(Nodes):
+    """Two `colo node` processes that begin with blank disks, and encrypt them if there is a key."""
+
+    def __init__(self, disks, encrypted):
+        super().__init__(disks)
+        if encrypted:
+            # A node refuses a key on the drive of its disk.
+            self.keys = tempfile.TemporaryDirectory(dir="/dev/shm")
+            key = pathlib.Path(self.keys.name, "vm1.key")
+            key.write_text(os.urandom(32).hex())
+            self.options += ["--key-file", key]
+
+    def start(self):
+        for name in "SP":
+            self.start_node(name)
+        self.monitor = self.connect("P")
+        self.monitor.execute("colo-failover", to="latest", force=True)
+        self.await_state("P", "running")
+
+
 class Members(Nodes):
     """A volume with a membership record in etcd, and a `colo node` process for each disk. P is the primary."""
 

@@ -92,7 +92,7 @@ public final class EncryptionKey {
     /// Returns a word that differs between random keys, and does not reveal them.
     public String id() {
         byte[] hash = PasswordKey.derive("sha256", passphrase, StandardCharsets.US_ASCII.encode("key ID"), 1, 4);
-        return random ? HexFormat.of().formatHex(hash) : PASSWORD_ID;
+        return looksRandom(passphrase) ? HexFormat.of().formatHex(hash) : PASSWORD_ID;
     }
 
     /// Returns the contents of a key file that holds this key.

@@ -2,6 +2,7 @@ package dev.lockstep.block.open;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.luks.LuksDevice;
+import dev.lockstep.block.luks.MissingPassword;
 import dev.lockstep.block.text.ShellWords;
 
 /// The driver `luks`, whose options are `file` and `key-secret`, the ID of the password's secret.
@@ -21,9 +22,11 @@ record LuksOpener(Secrets secrets) implements Opener {
     byte[] password(OptionReader options) throws BlockException {
         String id = options.textOrNull("key-secret");
         if (id == null) {
-            throw options.invalid(
+            throw new BlockException(
+                    BlockException.Kind.INVALID,
                     "'%s' is missing; set it to the ID of a secret defined with --object secret,id=ID,file=FILE%s"
-                            .formatted(options.whole("key-secret"), WITHOUT_OBJECT));
+                            .formatted(options.whole("key-secret"), WITHOUT_OBJECT),
+                    new MissingPassword());
         }
         byte[] password = secrets.find(id);
         if (password == null) {

@@ -4,7 +4,9 @@ import static dev.lockstep.cli.server.ServiceFiles.FIRST_PORT;
 import static dev.lockstep.cli.server.ServiceFiles.line;
 import static dev.lockstep.cluster.setup.SystemServices.CLIENT_GROUP;
 
+import dev.lockstep.block.encryption.EncryptionKey;
 import dev.lockstep.block.text.ShellWords;
+import dev.lockstep.cli.common.KeyFileOption;
 import dev.lockstep.cli.common.MemberArgument;
 import dev.lockstep.cli.common.ScrubOptions;
 import dev.lockstep.cli.common.ServerConfig;
@@ -12,6 +14,7 @@ import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cli.server.ServiceFiles;
 import dev.lockstep.cli.server.StorageDropIn;
 import dev.lockstep.cluster.setup.SystemServices;
+import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.Disks.Disk;
 import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.Membership;
@@ -117,6 +120,9 @@ final class InitCommand implements Callable<Integer> {
     @Mixin
     private ScrubOptions scrub = new ScrubOptions();
 
+    @Mixin
+    private KeyFileOption keyFile = new KeyFileOption();
+
     @Parameters(index = "0", paramLabel = "HOST_A", description = "The name or IP address of this host.")
     private String hostA = "";
 
@@ -140,11 +146,18 @@ final class InitCommand implements Callable<Integer> {
                 .toList();
         String key = files().newKey();
         Files.createDirectories(directory);
+        EncryptionKey diskKey = keyFile.readOrCreate(Disks.files(disks));
+        if (diskKey != null) {
+            boolean _ = files().storeDiskKey(files().diskKeyFile(keyFile.file()), diskKey);
+        }
         // No service of this host needs the second copy of the key.
         Files.createDirectory(
                 peerDirectory, PosixFilePermissions.asFileAttribute(PosixFilePermissions.fromString("rwx------")));
         for (String other : others) {
             write(Files.createDirectories(directoryOf(other, peerDirectory)), theirs.get(others.indexOf(other)), key);
+            if (diskKey != null) {
+                files().create(directoryOf(other, peerDirectory).resolve(name + ".key"), diskKey.text());
+            }
         }
         write(directory, own, key);
         if (hasDropIn()) {
@@ -156,6 +169,9 @@ final class InitCommand implements Callable<Integer> {
     }
 
     private void checkArguments() {
+        if (vm && keyFile.file() != null) {
+            throw new UsageError("--key-file does not apply to --vm; let the guest encrypt its disk");
+        }
         files().check("--name", port);
         Set<String> distinct = new HashSet<>();
         for (String each : hosts()) {
@@ -249,6 +265,9 @@ final class InitCommand implements Callable<Integer> {
         }
         if (!isFile(images.getFirst())) {
             lines.add(line("state", files().stateFile(".state")));
+        }
+        if (keyFile.file() != null) {
+            lines.add(line("key-file", files().diskKeyFile(self.equals(hostA) ? keyFile.file() : null)));
         }
         lines.add(line("export", "unix:" + socket()));
         if (isService() && !vm) {

@@ -1,12 +1,12 @@
 package dev.lockstep.cli.colo;
 
-import dev.lockstep.cli.common.ScrubOptions;
 import dev.lockstep.block.encryption.EncryptionKey;
 import dev.lockstep.cli.common.Converters.Bytes;
 import dev.lockstep.cli.common.DiskArgument;
 import dev.lockstep.cli.common.KeyFileOption;
 import dev.lockstep.cli.common.Log;
 import dev.lockstep.cli.common.PairTlsOptions;
+import dev.lockstep.cli.common.ScrubOptions;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cli.server.MetricsOption;
 import dev.lockstep.cli.server.ServerProcess;
@@ -275,7 +275,9 @@ final class ReplicaOptions {
     }
 
     private Disks disks() {
-        return new Disks(DiskArgument.withFormats(disks, formats));
+        return new Disks(DiskArgument.withFormats(disks, formats).stream()
+                .map(it -> new Disk(it.name(), it.image(), keyFile.formatOf(it.image(), it.format())))
+                .toList());
     }
 
     private Path state() {

@@ -40,6 +40,12 @@ public final class KeyFileOption {
         }
     }
 
+    /// Returns the format in which an image is opened; null to probe it. A probe would find the LUKS header, so an
+    /// encrypted disk is raw unless the option or its name selects another format.
+    public @Nullable String formatOf(String image, @Nullable String given) {
+        return given != null || file == null || image.endsWith(".qcow2") ? given : "raw";
+    }
+
     /// Reads the key; null if the disk is not encrypted.
     ///
     /// @param images the disk's copies on this host, with which the key must not be stored
@@ -67,6 +73,7 @@ public final class KeyFileOption {
             // In /etc/lockstep the file inherits the service's group.
             var mode = PosixFilePermissions.fromString(
                     key.startsWith(ServerConfig.SYSTEM_DIRECTORY) ? "rw-r-----" : "rw-------");
+            Files.createDirectories(key.getParent());
             Files.createFile(key, PosixFilePermissions.asFileAttribute(mode));
             Files.setPosixFilePermissions(key, mode);
             Files.writeString(key, HexFormat.of().formatHex(random));

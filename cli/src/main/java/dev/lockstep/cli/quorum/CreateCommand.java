@@ -1,15 +1,20 @@
 package dev.lockstep.cli.quorum;
 
+import dev.lockstep.block.encryption.EncryptionKey;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.open.Formats;
 import dev.lockstep.block.quorum.QuorumDevice;
 import dev.lockstep.cli.common.Converters.Bytes;
+import dev.lockstep.cli.common.KeyFileOption;
 import dev.lockstep.cli.common.ScrubOptions;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cli.quorum.host.Child;
 import dev.lockstep.cli.quorum.host.Layout;
 import dev.lockstep.cli.server.ServiceFiles;
+import dev.lockstep.colo.protocol.KeyTag;
 import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.LinkOption;
 import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
@@ -84,6 +89,9 @@ final class CreateCommand implements Callable<Integer> {
     private @Nullable Path directory;
 
     @Mixin
+    private KeyFileOption keyFile = new KeyFileOption();
+
+    @Mixin
     private ScrubOptions scrub = new ScrubOptions();
 
     @Override
@@ -98,16 +106,27 @@ final class CreateCommand implements Callable<Integer> {
         scrub.given().forEach((key, value) -> options.add(ServiceFiles.line(key, value)));
         files.requireUnused("quorum");
         try (HostSetup setup = new HostSetup(files)) {
-            FirstImages images = new FirstImages(children, host, format, size == null ? null : size.count());
+            Path given = keyFile.file();
+            if (given != null && Files.notExists(given, LinkOption.NOFOLLOW_LINKS)) {
+                setup.onFailure(() -> Files.deleteIfExists(given));
+            }
+            EncryptionKey key = keyFile.readOrCreate(HostSetup.imagesOn(host, children));
+            FirstImages images = new FirstImages(
+                    children,
+                    host,
+                    keyFile.formatOf(children.getFirst().location(), format),
+                    size == null ? null : size.count(),
+                    key);
             try {
                 images.prepare(setup);
             } catch (IOException e) {
                 throw new IOException("cannot create the quorum '%s': %s".formatted(name, FileErrors.describe(e)), e);
             }
-            Layout layout = Layout.first(host, images.format(), votes, children);
+            Layout layout = Layout.first(
+                    host, images.format(), votes, children, KeyTag.of(key).id());
             int first = port == null ? files.freePorts() : port;
-            Invitation quorum = new Invitation(name, first, files.newKey(), images.childBytes(), options, layout);
-            setup.install(quorum, host);
+            Invitation quorum = new Invitation(name, first, files.newKey(), images.childBytes(), options, layout, key);
+            setup.install(quorum, host, given);
             List<String> others =
                     layout.hosts().stream().filter(it -> !it.equals(host)).toList();
             if (!others.isEmpty()) {

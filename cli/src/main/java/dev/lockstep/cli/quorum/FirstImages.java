@@ -1,11 +1,14 @@
 package dev.lockstep.cli.quorum;
 
+import dev.lockstep.block.encryption.DiskEncryption;
+import dev.lockstep.block.encryption.EncryptionKey;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.open.BlankCheck;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.quorum.state.LocalSite;
 import dev.lockstep.cli.quorum.host.Child;
 import dev.lockstep.cli.quorum.host.NewDisk;
+import dev.lockstep.colo.protocol.KeyTag;
 import dev.lockstep.image.Drivers;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.NewFile;
@@ -29,19 +32,29 @@ final class FirstImages {
     private final List<Child> reachable;
     private final boolean hasOtherHosts;
     private final @Nullable Long wantedBytes;
+    private final @Nullable EncryptionKey key;
+    private final int headerBytes;
     private final List<Child> withData = new ArrayList<>();
     private @Nullable String format;
     private long childBytes;
 
     /// @param format null to detect it
     /// @param wantedBytes the size of the disk; null for that of the children
-    FirstImages(List<Child> children, String host, @Nullable String format, @Nullable Long wantedBytes) {
+    /// @param key null if the disk is not encrypted
+    FirstImages(
+            List<Child> children,
+            String host,
+            @Nullable String format,
+            @Nullable Long wantedBytes,
+            @Nullable EncryptionKey key) {
         reachable = children.stream()
                 .filter(it -> it.isOn(host) || it.host().isEmpty())
                 .toList();
         hasOtherHosts = reachable.size() < children.size();
         this.format = format;
         this.wantedBytes = wantedBytes;
+        this.key = key;
+        headerBytes = KeyTag.of(key).headerBytes();
     }
 
     String format() {
@@ -78,10 +91,10 @@ final class FirstImages {
         long found =
                 NewDisk.requireCopies(reachable.stream().map(Child::location).toList());
         diskBytes = format().equals("raw") ? found : diskBytes;
-        if (wantedBytes != null && diskBytes >= 0 && diskBytes != wantedBytes) {
+        if (wantedBytes != null && diskBytes >= 0 && diskBytes - headerBytes != wantedBytes) {
             throw new IOException(
                     "the existing children give the disk %d bytes, not %d. Omit --size; `lockstep quorum resize` can grow it later"
-                            .formatted(diskBytes, wantedBytes));
+                            .formatted(diskBytes - headerBytes, wantedBytes));
         }
     }
 
@@ -119,7 +132,7 @@ final class FirstImages {
         }
     }
 
-    /// Detects the format unless it is given, and returns the size of the disk.
+    /// Detects the format unless it is given, checks the key, and returns the size of the stored disk.
     private long inspectFormat(Child child) throws IOException {
         try (OpenImage image = OpenImage.open(new ImageSpec(child.location(), format, false), READING, Drivers.all())) {
             if (format == null) {
@@ -127,7 +140,13 @@ final class FirstImages {
                         ? "raw"
                         : image.image().driver();
             }
-            return image.image().device().size();
+            Gate disk = image.connect(true);
+            if (key == null) {
+                DiskEncryption.requirePlain(disk, child.location());
+            } else {
+                new DiskEncryption(child.location(), key).check(disk);
+            }
+            return disk.size();
         }
     }
 
@@ -155,7 +174,7 @@ final class FirstImages {
         if (wantedBytes == null) {
             throw new IOException("no child on this host shows the size of the disk. Pass --size");
         }
-        return wantedBytes;
+        return wantedBytes + headerBytes;
     }
 
     /// Writes a new image into a missing child, and returns the size of its file.

@@ -6,6 +6,7 @@ import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.file.SideFiles;
 import dev.lockstep.block.quorum.state.LocalSite;
 import dev.lockstep.block.text.ShellWords;
+import dev.lockstep.cli.common.KeyFileOption;
 import dev.lockstep.cli.common.ServerConfig;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cli.quorum.host.Child;
@@ -123,8 +124,11 @@ final class HostSetup implements Closeable {
     }
 
     /// Writes the configuration, the key and the layout, and prepares this host's images for the service.
-    void install(Invitation quorum, String host) throws IOException, InterruptedException {
-        String options = options(quorum, host);
+    ///
+    /// @param givenKey the value of `--key-file`
+    void install(Invitation quorum, String host, @Nullable Path givenKey) throws IOException, InterruptedException {
+        Path keyFile = files.diskKeyFile(givenKey);
+        String options = options(quorum, host, keyFile);
         List<Path> images = imagesOn(host, quorum.layout().members().all());
         for (Path image : images) {
             createIfMissing(image, quorum.size());
@@ -132,6 +136,12 @@ final class HostSetup implements Closeable {
         if (!Files.isDirectory(files.directory())) {
             Files.createDirectories(files.directory());
             undo.push(() -> Files.deleteIfExists(files.directory()));
+        }
+        if (quorum.diskKey() != null) {
+            KeyFileOption.requireApart(keyFile, images);
+            if (files.storeDiskKey(keyFile, quorum.diskKey())) {
+                undo.push(() -> Files.deleteIfExists(keyFile));
+            }
         }
         create(files.file(".psk"), quorum.key());
         create(files.file(ServerConfig.QUORUM_SUFFIX), options);
@@ -154,7 +164,7 @@ final class HostSetup implements Closeable {
         undo.push(() -> Files.deleteIfExists(file));
     }
 
-    private String options(Invitation quorum, String host) {
+    private String options(Invitation quorum, String host, Path keyFile) {
         // A host's own name often resolves to a loopback address there, so a name is not bound.
         String bound = host.startsWith("[") || IpFamilies.isLiteral(host) ? host : Address.Tcp.ANY_HOST;
         List<String> lines = new ArrayList<>();
@@ -167,6 +177,9 @@ final class HostSetup implements Closeable {
             lines.add(line("socket-group", SystemServices.CLIENT_GROUP));
         }
         lines.add(line("monitor", "unix:" + files.socket(".qmp")));
+        if (quorum.diskKey() != null) {
+            lines.add(line("key-file", keyFile));
+        }
         lines.addAll(quorum.options());
         lines.add("\n# For other hosts. This port and the next are open only if the quorum has any.");
         lines.add(line("listen", bound + ":" + quorum.port()));

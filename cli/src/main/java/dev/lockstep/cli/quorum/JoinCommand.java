@@ -46,7 +46,7 @@ final class JoinCommand implements Callable<Integer> {
                         "this host is none of %s; pass its name with --node".formatted(String.join(", ", hosts))));
         files.requireUnused("quorum");
         try (HostSetup setup = new HostSetup(files)) {
-            setup.install(quorum, host);
+            setup.install(quorum, host, /* givenKey= */ null);
             setup.keep();
         }
         System.out.printf(

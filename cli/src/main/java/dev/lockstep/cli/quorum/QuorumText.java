@@ -32,6 +32,9 @@ final class QuorumText {
         }
         quorum.path("state-problems").forEach(problem -> notes.add(problem.asString()));
         notes.add("Checksums: " + checksums(quorum));
+        if (quorum.path("encrypted").asBoolean()) {
+            notes.add("Encryption: LUKS");
+        }
         notes.add("State files: " + quorum.path("state-files").size());
         String node = quorum.path("node-name").asString();
         long added = quorum.path("children")

@@ -1,6 +1,7 @@
 package dev.lockstep.cli.quorum;
 
 import dev.lockstep.block.quorum.QuorumSettings;
+import dev.lockstep.cli.common.KeyFileOption;
 import dev.lockstep.cli.common.Log;
 import dev.lockstep.cli.common.ScrubOptions;
 import dev.lockstep.cli.common.UsageError;
@@ -95,6 +96,9 @@ final class ServeCommand implements Callable<Integer> {
     private int ioTimeoutSeconds = (int) QuorumSettings.IO_TIMEOUT_DEFAULT.toSeconds();
 
     @Mixin
+    private KeyFileOption keyFile = new KeyFileOption();
+
+    @Mixin
     private ScrubOptions scrub = new ScrubOptions();
 
     @Mixin
@@ -122,7 +126,8 @@ final class ServeCommand implements Callable<Integer> {
                 keys.toAbsolutePath(),
                 username,
                 Duration.ofSeconds(ioTimeoutSeconds),
-                scrub.settings());
+                scrub.settings(),
+                keyFile.read(List.of()));
         SocketAccess.restrictUmask();
         Log.neverBlock();
         return ServerProcess.run("lockstep quorum serve", () -> {

@@ -1,6 +1,7 @@
 package dev.lockstep.cli.server;
 
 import dev.lockstep.block.DirectorySync;
+import dev.lockstep.block.encryption.EncryptionKey;
 import dev.lockstep.block.text.ShellWords;
 import dev.lockstep.cli.common.MemberArgument;
 import dev.lockstep.cli.common.OptionFile;
@@ -122,6 +123,28 @@ public record ServiceFiles(Path directory, String name) {
         byte[] random = new byte[KEY_BYTES];
         new SecureRandom().nextBytes(random);
         return name + ":" + HexFormat.of().formatHex(random) + "\n";
+    }
+
+    /// Returns where the server reads the disk's encryption key. A service cannot read a user's files, so it has a
+    /// copy.
+    ///
+    /// @param given the user's key file on this host, if there is one
+    public Path diskKeyFile(@Nullable Path given) {
+        return given == null || isService() ? file(".key") : given;
+    }
+
+    /// Puts the disk's encryption key into a file that does not have it yet, and returns whether that file is new.
+    public boolean storeDiskKey(Path file, EncryptionKey key) throws IOException {
+        if (Files.notExists(file)) {
+            create(file, key.text());
+            return true;
+        } else if (!new EncryptionKey(file).text().equals(key.text())) {
+            throw new IOException(
+                    "cannot store the key of '%s': %s has another key. Move that file away".formatted(name, file));
+        } else if (isService()) {
+            Files.setPosixFilePermissions(file, PosixFilePermissions.fromString("rw-r-----"));
+        }
+        return false;
     }
 
     /// Returns a line of a file of options.

@@ -66,6 +66,7 @@ class ManualIT {
                 "colo-qmp",
                 "colo-qemu",
                 "backup",
+                "encryption",
                 "disk",
                 "job-recipes",
                 "template-volume",

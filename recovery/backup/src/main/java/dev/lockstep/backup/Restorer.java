@@ -10,6 +10,7 @@ import dev.lockstep.block.copy.CopyControl;
 import dev.lockstep.block.copy.CopyOptions;
 import dev.lockstep.block.copy.DeviceCopy;
 import dev.lockstep.block.copy.Sink;
+import dev.lockstep.block.encryption.DiskEncryption;
 import dev.lockstep.block.encryption.EncryptionKey;
 import dev.lockstep.block.file.ExclusiveDevices;
 import dev.lockstep.block.file.FileDevice;
@@ -144,9 +145,13 @@ public final class Restorer {
             throw new IOException(failed + "it is read-only. Export it for writing");
         }
         if (device.size() < disk.sizeBytes()) {
+            boolean lacksHeader = disk.sizeBytes() - device.size() == DiskEncryption.HEADER_BYTES;
             throw new IOException(failed
-                    + "the disk has %d bytes, but the target only %d. Enlarge it"
-                            .formatted(disk.sizeBytes(), device.size()));
+                    + "the disk has %d bytes, but the target only %d. Enlarge it%s"
+                            .formatted(
+                                    disk.sizeBytes(),
+                                    device.size(),
+                                    lacksHeader ? ", or if it is encrypted, use its export NAME/encrypted" : ""));
         }
         Gate target = new Gate(device);
         repository.expectWrites(null, disk.sizeBytes());

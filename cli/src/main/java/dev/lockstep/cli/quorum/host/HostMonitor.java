@@ -162,11 +162,21 @@ public final class HostMonitor implements Closeable {
 
     private JsonNode runOnQuorum(String command, ObjectNode arguments, Caller caller)
             throws IOException, InterruptedException {
+        // The operator gives and sees the client's size, and the daemon the stored one.
+        int header = options.keyTag().headerBytes();
         try {
+            if (command.equals("quorum-resize") && arguments.path("size").canConvertToLong()) {
+                arguments.put("size", arguments.path("size").asLong() + header);
+            }
             JsonNode result =
                     host.serving().quorum.monitor.execute(command, names().sources(command, arguments), caller);
             if (command.equals("quorum-status")) {
                 host.recordNow();
+                for (JsonNode quorum : result) {
+                    ((ObjectNode) quorum)
+                            .put("virtual-size", quorum.path("virtual-size").asLong() - header)
+                            .put("encrypted", header > 0);
+                }
             }
             return names().display(command, result);
         } catch (QmpException e) {

@@ -1,12 +1,15 @@
 package dev.lockstep.cli.quorum.host;
 
+import dev.lockstep.block.encryption.EncryptionKey;
 import dev.lockstep.colo.PairTls;
+import dev.lockstep.colo.protocol.KeyTag;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.UriTls;
 import dev.lockstep.scrub.ScrubSettings;
 import java.nio.file.Path;
 import java.time.Duration;
+import org.jspecify.annotations.Nullable;
 
 /// The settings of one host of a named quorum, and the addresses that follow from them.
 ///
@@ -14,6 +17,7 @@ import java.time.Duration;
 /// @param listen where other hosts reach this host's images. Their monitor has the next port, and all hosts have the
 ///     same ports
 /// @param keys the file with the pre-shared key
+/// @param diskKey encrypts the disk; null if nothing does
 public record HostOptions(
         String name,
         String host,
@@ -24,7 +28,12 @@ public record HostOptions(
         Path keys,
         String username,
         Duration ioTimeout,
-        ScrubSettings scrubs) {
+        ScrubSettings scrubs,
+        @Nullable EncryptionKey diskKey) {
+    KeyTag keyTag() {
+        return KeyTag.of(diskKey);
+    }
+
     PairTls tls() {
         return PairTls.preSharedKeys(keys, username);
     }

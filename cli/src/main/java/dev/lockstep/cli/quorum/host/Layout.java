@@ -21,7 +21,9 @@ import tools.jackson.databind.json.JsonMapper;
 /// @param term counts the takeovers; 0 until the quorum has first been opened
 /// @param server the only host that may open the quorum in this term
 /// @param revision counts the changes
-public record Layout(int version, long term, String server, long revision, Members members, Service service) {
+/// @param keyId the ID of the key that every host needs; empty if the disk is not encrypted
+public record Layout(
+        int version, long term, String server, long revision, Members members, Service service, String keyId) {
     private static final int VERSION = 1;
     private static final JsonMapper JSON = new JsonMapper();
 
@@ -69,14 +71,15 @@ public record Layout(int version, long term, String server, long revision, Membe
     }
 
     /// Returns the layout of a new quorum.
-    public static Layout first(String server, String format, int threshold, List<Child> children) {
+    public static Layout first(String server, String format, int threshold, List<Child> children, String keyId) {
         return new Layout(
                 VERSION,
                 0,
                 server,
                 0,
                 new Members(format, threshold, children, List.of(), List.of()),
-                new Service(false, Identity.first(Actor.nonce()), Optional.empty()));
+                new Service(false, Identity.first(Actor.nonce()), Optional.empty()),
+                keyId);
     }
 
     /// Reads the result of [#text].
@@ -114,14 +117,14 @@ public record Layout(int version, long term, String server, long revision, Membe
 
     /// Begins the next term.
     Layout servedBy(String host) {
-        return new Layout(version, term + 1, host, revision + 1, members, service);
+        return new Layout(version, term + 1, host, revision + 1, members, service, keyId);
     }
 
     Layout with(Members next) {
-        return next.equals(members) ? this : new Layout(version, term, server, revision + 1, next, service);
+        return next.equals(members) ? this : new Layout(version, term, server, revision + 1, next, service, keyId);
     }
 
     Layout with(Service next) {
-        return new Layout(version, term, server, revision + 1, members, next);
+        return new Layout(version, term, server, revision + 1, members, next, keyId);
     }
 }

@@ -3,6 +3,8 @@ package dev.lockstep.cli.quorum.host;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.Shutdown;
+import dev.lockstep.block.encryption.DiskEncryption;
+import dev.lockstep.block.encryption.EncryptionKey;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.Inherited;
@@ -63,6 +65,11 @@ public final class OpenQuorum implements Closeable {
             image.options().forEach(daemon::describe);
             image.leaveToGraph();
             disk = image.connect(false);
+            // The layout proves a random key, so that a damaged header does not keep the quorum from its repair.
+            EncryptionKey key = options.diskKey();
+            if (key != null && key.id().equals(EncryptionKey.PASSWORD_ID)) {
+                new DiskEncryption(options.name(), key).check(disk);
+            }
             quorum = (QuorumDevice)
                     Objects.requireNonNull(daemon.graph().node(options.name())).bare();
         } catch (IOException | RuntimeException e) {

@@ -7,6 +7,7 @@ import dev.lockstep.cli.quorum.host.RoleRule.Request;
 import dev.lockstep.colo.link.VolumeIdentity;
 import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.WriteLoss;
+import dev.lockstep.colo.protocol.KeyTag;
 import dev.lockstep.colo.volume.HostVolume;
 import dev.lockstep.colo.volume.PrimaryVolume;
 import dev.lockstep.colo.volume.SharedServer;
@@ -73,13 +74,21 @@ final class QuorumHost implements Closeable {
         this.monitor = monitor;
         options.tls().check();
         store = new LayoutStore(options.layoutFile(), this::layoutChanged);
+        if (!store.get().keyId().equals(options.keyTag().id())) {
+            throw new IOException("cannot serve %s: the quorum %s"
+                    .formatted(
+                            options.name(),
+                            options.keyTag()
+                                    .describeOther(new KeyTag(store.get().keyId()))));
+        }
         links = new HostLinks(options, store, event -> monitor.event(event.name(), event.data()));
         exports = new ChildExports(options.host(), store::get, this::diskExport);
         server = NbdServer.start(exports, options.tls().serverOptions(options.listen()));
-        protocol = new VolumeProtocol(options.name(), this::primary, Optional::empty);
+        protocol = new VolumeProtocol(options.keyTag().appendTo(options.name()), this::primary, Optional::empty);
         clients = SharedServer.forOneVolume(options.export(), options.tls());
         volume = new HostVolume(
                 options.name(), VolumeIdentity.NONE, options.host(), clients, options.tls(), Long.MAX_VALUE);
+        Optional.ofNullable(options.diskKey()).ifPresent(volume::encrypt);
     }
 
     /// Opens the quorum if that is possible now, accepts clients, and keeps following the layout.

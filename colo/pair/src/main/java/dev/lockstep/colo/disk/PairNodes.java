@@ -3,6 +3,7 @@ package dev.lockstep.colo.disk;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.Urls;
 import dev.lockstep.block.concat.Concatenation;
 import dev.lockstep.block.file.ExclusiveDevices;
 import dev.lockstep.block.file.ImageFiles;
@@ -14,6 +15,7 @@ import dev.lockstep.block.graph.ClientWrites;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.luks.MissingPassword;
 import dev.lockstep.block.memory.NullDevice;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Opened;
@@ -150,6 +152,13 @@ public final class PairNodes implements AutoCloseable {
             noteFiles();
         } catch (IOException | RuntimeException e) {
             opened.forEach(part -> graph.disconnect(part.edge()));
+            if (MissingPassword.isCauseOf(e)) {
+                throw new IOException(
+                        ("cannot open %s: it has a password, and a node encrypts only above its copy. Pass -f raw, with"
+                                        + " --key-file if that option has encrypted it, or else to let the client decrypt it")
+                                .formatted(Urls.redact(
+                                        disks.all().get(opened.size()).image())));
+            }
             throw e;
         }
     }
