@@ -4,8 +4,9 @@ import dev.lockstep.block.text.Sizes;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.procedure.BlockRestore;
+import dev.lockstep.cluster.report.VolumeStatus;
+import dev.lockstep.colo.volume.ClientServer;
 import dev.lockstep.image.OpenImage;
-import dev.lockstep.nbd.NbdUri;
 import java.io.IOException;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Command;
@@ -62,7 +63,7 @@ final class RestoreBlocksCommand extends VolumeCommand.Named {
         if (!CreateCommand.isSnapshot(source, format)) {
             return CreateCommand.open(source, format);
         }
-        NbdUri volume = NbdUri.parse(client.volume(name).export());
-        return CreateCommand.open(new NbdUri(volume.address(), source).format(), "raw");
+        VolumeStatus volume = client.volume(name);
+        return CreateCommand.openSnapshot(volume, source + (volume.encryption() == null ? "" : ClientServer.ENCRYPTED));
     }
 }

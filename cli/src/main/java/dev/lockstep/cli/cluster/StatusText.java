@@ -1,9 +1,9 @@
 package dev.lockstep.cli.cluster;
 
-import dev.lockstep.cli.common.Timestamps;
 import dev.lockstep.block.Units;
 import dev.lockstep.block.text.Sizes;
 import dev.lockstep.cli.common.AnswerTable;
+import dev.lockstep.cli.common.Timestamps;
 import dev.lockstep.cluster.ClusterStatus;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.guest.GuestStatus;
@@ -185,7 +185,10 @@ public final class StatusText {
 
     private static String absence(String host, ClusterStatus.Absence absence) {
         String downtime = "Host %s has been down for %s%s."
-                .formatted(host, absence.exact() ? "" : "at least ", Timestamps.age(Duration.ofSeconds(absence.seconds())));
+                .formatted(
+                        host,
+                        absence.exact() ? "" : "at least ",
+                        Timestamps.age(Duration.ofSeconds(absence.seconds())));
         Long seconds = absence.rebuildInSeconds();
         if (seconds == null) {
             return downtime;
@@ -248,11 +251,12 @@ public final class StatusText {
                 .forEach(it -> lines.add("Drive on %s: %s".formatted(it.host(), it.drive())));
         Optional.ofNullable(volume.claimOwner()).ifPresent(it -> lines.add("Claimed by: " + it));
         Optional.ofNullable(volume.sha256()).ifPresent(it -> lines.add("Read-only, with the SHA-256 " + it));
-        lines.add("Last scrub: " + scrub(volume.scrub(), volume.sizeBytes()));
+        Optional.ofNullable(volume.keyId()).ifPresent(it -> lines.add("Encrypted, with the key ID " + it));
+        lines.add("Last scrub: " + scrub(volume.scrub(), volume.storedBytes()));
         Optional.ofNullable(volume.integrity())
                 .filter(it -> it.uncheckedBytes() > 0)
                 .ifPresent(it -> lines.add("Checksums: %s computed"
-                        .formatted(Units.percent(volume.sizeBytes() - it.uncheckedBytes(), volume.sizeBytes()))));
+                        .formatted(Units.percent(volume.storedBytes() - it.uncheckedBytes(), volume.storedBytes()))));
         Optional.of(volume.limits())
                 .map(StatusText::limits)
                 .filter(it -> !it.isEmpty())
@@ -277,7 +281,8 @@ public final class StatusText {
 
     private static String scrub(VolumeStatus.Scrub scrub, long sizeBytes) {
         List<String> facts = new ArrayList<>();
-        facts.add(scrub.ageSeconds() == null ? "never" : Timestamps.age(Duration.ofSeconds(scrub.ageSeconds())) + " ago");
+        facts.add(
+                scrub.ageSeconds() == null ? "never" : Timestamps.age(Duration.ofSeconds(scrub.ageSeconds())) + " ago");
         if (scrub.repairedBytes() > 0) {
             facts.add("repaired " + Sizes.human(scrub.repairedBytes())
                     + (scrub.repairedHosts().isEmpty() ? "" : " on " + String.join(", ", scrub.repairedHosts())));

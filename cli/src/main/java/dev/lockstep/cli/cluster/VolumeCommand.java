@@ -44,6 +44,7 @@ import picocli.CommandLine.Parameters;
             VerifyCommand.class,
             RecoverCommand.class,
             RestoreBlocksCommand.class,
+            UnlockCommand.class,
             VolumeCommand.UseReserve.class,
             VolumeCommand.Delete.class,
             VolumeCommand.Adopt.class

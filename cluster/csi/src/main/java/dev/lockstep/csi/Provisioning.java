@@ -129,7 +129,8 @@ record Provisioning(MountHost host, Snapshots snapshots) {
         String driveClass = parameters.driveClass();
         if (!request.hasVolumeContentSource()) {
             var _ = host.call(
-                    VolumeCalls.CREATE, new VolumeCalls.Create(name, size, replicas, false, null, null, driveClass));
+                    VolumeCalls.CREATE,
+                    new VolumeCalls.Create(name, size, replicas, false, null, null, driveClass, null));
             return;
         }
         String from = source.hasSnapshot()

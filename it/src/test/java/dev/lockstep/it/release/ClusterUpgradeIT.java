@@ -1,8 +1,10 @@
 package dev.lockstep.it.release;
 
+import static java.nio.charset.StandardCharsets.US_ASCII;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockDeviceContract;
@@ -15,6 +17,7 @@ import dev.lockstep.it.Etcd;
 import dev.lockstep.it.History;
 import dev.lockstep.it.Lockstep;
 import dev.lockstep.it.Monitor;
+import dev.lockstep.it.Peer;
 import dev.lockstep.it.Releases;
 import dev.lockstep.it.Rot;
 import dev.lockstep.it.Writers;
@@ -127,6 +130,49 @@ class ClusterUpgradeIT {
                     Integer.toString(FORMAT),
                     etcd.control("get --print-value-only lockstep/cluster/catalog/format")
                             .strip());
+        }
+    }
+
+    @Test
+    void a_volume_is_encrypted_only_without_hosts_of_the_previous_release() throws Exception {
+        Path released = Releases.launcher(Releases.PREVIOUS);
+        Path key = directory.resolve("vm1.key");
+        String[] create = "volume create vm1 4M --key-file %s --config %s"
+                .formatted(key, directory.resolve("a.host"))
+                .split(" ", -1);
+        try (Etcd etcd = new Etcd(directory)) {
+            for (String host : HOSTS) {
+                configure(host, etcd);
+                start(host.equals("b") ? released : CURRENT, host);
+            }
+            awaitHealthy();
+            String refusal = Lockstep.run(create).errors();
+            assertTrue(refusal.contains("the release on b cannot serve encrypted volumes"), refusal);
+            Path _ = createWithData("plain");
+
+            restart(CURRENT, "b");
+            Lockstep.run(create).expectSuccess();
+            byte[] marker = "plain text marker ".repeat(1000).getBytes(US_ASCII);
+            write("vm1", marker);
+            assertEquals(ByteBuffer.wrap(Arrays.copyOf(marker, SIZE)), read("b", "vm1"));
+
+            try (Lockstep upgraded = Objects.requireNonNull(services.remove("b"))) {
+                assertEquals(0, upgraded.terminate(), upgraded::toString);
+            }
+            start(released, "b");
+            await().atMost(TIMEOUT)
+                    .until(() -> String.valueOf(services.get("b")).contains("has format 5"));
+            assertThrows(
+                    IOException.class,
+                    () -> RemoteDevice.open(export("b", "vm1").withReconnectDelay(Duration.ZERO)));
+
+            Files.writeString(directory.resolve("logs"), services + etcd.control("get --prefix lockstep/"));
+            Path secrets = directory.resolve("secrets");
+            String search =
+                    "(echo plain text marker; awk 1 vm1.key cluster.volume-keys/*) >secrets; grep -rlFf secrets a b c logs";
+            Peer.Result found = Peer.run("sh", "-c", "cd \"$0\"; " + search, directory.toString());
+            assertEquals(3, Files.readAllLines(secrets).size());
+            assertEquals(1, found.exit(), found::toString);
         }
     }
 

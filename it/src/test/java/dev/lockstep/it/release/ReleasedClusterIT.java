@@ -95,7 +95,7 @@ class ReleasedClusterIT {
             // A host that is in the catalog takes its lease and raises the format independently.
             await().atMost(LIMIT)
                     .untilAsserted(() -> assertEquals(
-                            Integer.toString(HostVersion.CURRENT.format()),
+                            Integer.toString(HostVersion.OLDEST_FORMAT),
                             etcd.control("get --print-value-only lockstep/cluster/catalog/format")
                                     .strip()));
             start("charlie", etcd);

@@ -2,16 +2,21 @@ package dev.lockstep.it.volume;
 
 import static dev.lockstep.it.cluster.TestCluster.SIZE;
 import static dev.lockstep.it.cluster.TestCluster.assertRejected;
+import static java.nio.charset.StandardCharsets.US_ASCII;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.encryption.EncryptionKey;
+import dev.lockstep.cluster.importer.VolumeEncryption;
 import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.volume.VhostSockets;
+import dev.lockstep.cluster.volume.VolumeCalls;
 import dev.lockstep.it.VhostGuest;
 import dev.lockstep.it.cluster.TestCluster;
+import dev.lockstep.it.cluster.TestSnapshots;
 import dev.lockstep.nbd.Address;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -93,6 +98,24 @@ class ClusterVhostUserIT {
             cluster.on(first).delete("vm1", false);
             assertTrue(HOSTS.stream().noneMatch(host -> Files.exists(socket(cluster, host))));
             assertSharedLikeTheNbdSocket(nbdSocket(cluster, first));
+        }
+    }
+
+    @Test
+    void a_guest_sees_the_plain_text_and_the_size_of_an_encrypted_volume() throws Exception {
+        try (TestCluster cluster = TestCluster.withFastFailover(directory, "a", "b")) {
+            EncryptionKey key = new EncryptionKey("0123456789abcdef".repeat(4).getBytes(US_ASCII), "the test");
+            var _ = new VolumeEncryption(cluster.on("a"), key)
+                    .create(new VolumeCalls.Demand("vm1", 0, SIZE, 2), _ -> {});
+            try (VhostGuest guest = new VhostGuest(socket(cluster, "b"), 1)) {
+                assertEquals("16384", guest.run("cat /sys/block/vda/size"));
+                guest.run("dd if=/dev/zero bs=1M count=1 | tr '\\0' S >data && " + WRITE);
+                TestSnapshots.on(cluster, "a").assertFilled("vm1", 'S', 0);
+                VolumeStatus _ = cluster.on("a").resize("vm1", 2 * SIZE);
+                await().atMost(VhostGuest.TIMEOUT)
+                        .until(() -> guest.run("cat /sys/block/vda/size").equals("32768"));
+                guest.run("dd if=data of=/dev/vda bs=1M seek=15 oflag=direct");
+            }
         }
     }
 

@@ -220,7 +220,7 @@ class ClusterVolumesIT {
                     }));
             // The connection then ends, as when the command is killed.
             var _ = client.call(
-                    VolumeCalls.CREATE, new VolumeCalls.Create("imported", SIZE, null, true, null, null, null));
+                    VolumeCalls.CREATE, new VolumeCalls.Create("imported", SIZE, null, true, null, null, null, null));
         }
         await().atMost(Duration.ofMinutes(1))
                 .until(() ->

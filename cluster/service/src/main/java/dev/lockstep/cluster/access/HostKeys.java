@@ -11,10 +11,13 @@ import java.util.Set;
 
 /// The keys of a running host. Its TLS connections follow changes of the key file. Thread-safe.
 public final class HostKeys {
-    /// The steps of a rotation that act outside the service, which may lack the permission for them.
+    /// The steps that act outside the service, which may lack the permission for them.
     public interface Installer {
         /// Replaces the key file and the certificates; see [KeyFiles#write].
         void install(KeyRing ring) throws IOException, InterruptedException;
+
+        /// Stores the key of an encrypted volume in [KeyFiles#volumeKeys].
+        void install(VolumeKey key) throws IOException;
 
         /// Restarts this host's member of etcd, which reads its authorities only when it starts.
         ///

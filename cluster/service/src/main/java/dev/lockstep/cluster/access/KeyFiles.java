@@ -64,6 +64,11 @@ public record KeyFiles(
         files.writeSecret(certificates.resolve(MEMBER_KEY), issuer.hostKey(), etcdGroup);
     }
 
+    /// Returns the directory of the [VolumeKey]s.
+    public Path volumeKeys() {
+        return keyFile.toAbsolutePath().resolveSibling("cluster.volume-keys");
+    }
+
     /// Whether a member of etcd has been configured on this host.
     public boolean hasMember() {
         return certificates != null && Files.exists(certificates.resolve(MEMBER_KEY));

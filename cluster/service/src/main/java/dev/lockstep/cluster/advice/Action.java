@@ -78,6 +78,7 @@ public enum Action {
     RECOVER_VOLUME("volume recover {volume} --from {host}"),
     /// On the `host`, from a copy of the image at the path `item`, which has the data of the `volume`.
     SALVAGE_IMAGE("volume create NEW --from COPY"),
+    UNLOCK_VOLUME("volume unlock {volume} --key-file FILE"),
     /// Move the replica of the `volume` away from the `host`.
     MOVE_VOLUME("volume move"),
     /// Then delete and discard data in the `volume`.

@@ -8,6 +8,8 @@ import dev.lockstep.block.Closer;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.ClusterStatus;
+import dev.lockstep.cluster.advice.Action;
+import dev.lockstep.cluster.advice.Advice;
 import dev.lockstep.cluster.call.Network;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.guest.GuestCalls;
@@ -116,7 +118,7 @@ public final class ClusterRestore {
     void requestReplicas() throws IOException, InterruptedException {
         List<RestorePart> parts = disks().stream()
                 .filter(it -> isWritten(it, it.name()))
-                .map(it -> new RestorePart(it, it.name(), null))
+                .map(it -> part(it, it.name(), null))
                 .toList();
         for (RestorePart part : parts) {
             settings.setReplicas(part.volume(), writer.replicas(part));
@@ -142,7 +144,7 @@ public final class ClusterRestore {
                 .filter(disk -> cluster.volumes().stream()
                         .noneMatch(it ->
                                 Objects.equals(it.sha256(), contents.media().get(disk.name()))))
-                .forEach(disk -> parts.add(new RestorePart(disk, disk.name(), null)));
+                .forEach(disk -> parts.add(part(disk, disk.name(), null)));
         List<Demand> demands = new ArrayList<>();
         for (RestorePart part : unwritten(parts)) {
             demands.add(writer.estimate(part, exact));
@@ -157,6 +159,10 @@ public final class ClusterRestore {
         } else {
             guest(contents.guest().name());
         }
+    }
+
+    private RestorePart part(Manifest.Disk disk, String volume, @Nullable VolumeStatus existing) {
+        return new RestorePart(disk, volume, existing, contents.keyIds().get(disk.name()));
     }
 
     /// Returns the backup's disks without a guest's ISO images.
@@ -253,6 +259,15 @@ public final class ClusterRestore {
     private void complete(List<RestorePart> parts) throws IOException, InterruptedException {
         for (RestorePart part :
                 parts.stream().filter(it -> it.existing() == null).toList()) {
+            if (part.keyId() != null
+                    && !client.volume(part.volume()).lockedHosts().isEmpty()) {
+                progress.accept("%s is encrypted, and refuses clients until you run %s"
+                        .formatted(
+                                part.volume(),
+                                Advice.to(Action.UNLOCK_VOLUME)
+                                        .onVolume(part.volume())
+                                        .command()));
+            }
             settings.setLimits(part.disk(), part.volume());
             settings.setSnapshotSchedule(Target.volume(part.volume()));
             if (sitePlan.isEmpty()) {
@@ -272,7 +287,7 @@ public final class ClusterRestore {
         for (Manifest.Disk disk : backup.disks()) {
             String sha256 = contents.media().get(disk.name());
             if (sha256 != null) {
-                RestorePart part = new RestorePart(disk, disk.name(), null);
+                RestorePart part = part(disk, disk.name(), null);
                 media.restore(disk, sha256, contents.replicas().getOrDefault(disk.name(), 0), () -> {
                     writer.plan(List.of(part));
                     String name = writer.create(
@@ -341,7 +356,7 @@ public final class ClusterRestore {
             progress.accept("%s keeps its present data, because an earlier command has restored it".formatted(name));
         }
         if (existing == null || isWritten(disk, name)) {
-            return new RestorePart(disk, name, null);
+            return part(disk, name, null);
         }
         if (existing.health() == VolumeStatus.Health.CREATING) {
             throw new IOException(
@@ -360,7 +375,12 @@ public final class ClusterRestore {
                     "the volume %s belongs to the guest %s. Choose another name".formatted(name, Names.quote(user)));
         }
         requireUnused(cluster, client.awaitDisconnects(existing));
-        RestorePart part = new RestorePart(disk, name, existing);
+        RestorePart part = part(disk, name, existing);
+        if (part.keyId() != null && !part.keyId().equals(existing.keyId())) {
+            throw new IOException(
+                    "the volume %s is not encrypted with the key of the backup's disk. Choose another name, or delete it first"
+                            .formatted(name));
+        }
         if (user != null || guest != null) {
             requireFirmwareFits(part, existing);
         }

@@ -2,6 +2,7 @@ package dev.lockstep.cluster.backup;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 
+import com.fasterxml.jackson.annotation.JsonInclude;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.catalog.Sorted;
@@ -28,6 +29,7 @@ import org.jspecify.annotations.Nullable;
 /// @param policy the guest's; null if it has none
 /// @param media the SHA-256 of each read-only volume, by its name; empty in a backup of 0.2.0-beta4
 /// @param saved null in a backup of 0.2.0-beta8 or earlier
+/// @param keyIds the fingerprint of the key of each encrypted volume, by its name. Its disk is the LUKS image
 record Contents(
         Map<String, Integer> replicas,
         @Nullable Definition guest,
@@ -35,10 +37,12 @@ record Contents(
         Map<String, SnapshotLimits> snapshotLimits,
         @Nullable GuestPolicy policy,
         Map<String, String> media,
-        @Nullable SavedSettings saved) {
+        @Nullable SavedSettings saved,
+        @JsonInclude(JsonInclude.Include.NON_EMPTY) Map<String, String> keyIds) {
     private static final String NAME = "cluster.json";
 
     Contents {
+        keyIds = Sorted.copyOf(Objects.requireNonNullElse(keyIds, Map.of()));
         media = Sorted.copyOf(Objects.requireNonNullElse(media, Map.of()));
         replicas = Sorted.copyOf(replicas);
         settings = Sorted.copyOf(Objects.requireNonNullElse(settings, Map.of()));
@@ -62,14 +66,17 @@ record Contents(
                 volumes.stream()
                         .filter(VolumeRecord::isReadOnly)
                         .collect(Collectors.toMap(VolumeRecord::name, it -> Objects.requireNonNull(it.sha256()))),
-                SavedSettings.of(catalog, subjects));
+                SavedSettings.of(catalog, subjects),
+                volumes.stream()
+                        .filter(it -> it.keyId() != null)
+                        .collect(Collectors.toMap(VolumeRecord::name, it -> Objects.requireNonNull(it.keyId()))));
     }
 
     /// Reads the attachments of any backup, also of one that no cluster has taken.
     static Contents of(Map<String, byte[]> attachments) throws IOException {
         byte[] json = attachments.get(NAME);
         return json == null
-                ? new Contents(Map.of(), null, Map.of(), Map.of(), null, Map.of(), null)
+                ? new Contents(Map.of(), null, Map.of(), Map.of(), null, Map.of(), null, Map.of())
                 : RecordJson.parse(new String(json, UTF_8), Contents.class);
     }
 

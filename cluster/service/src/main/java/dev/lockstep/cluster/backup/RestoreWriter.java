@@ -11,6 +11,7 @@ import dev.lockstep.block.Closer;
 import dev.lockstep.block.Units;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.luks.ThinMark;
 import dev.lockstep.block.text.Sizes;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.call.Network;
@@ -25,6 +26,7 @@ import dev.lockstep.cluster.snapshot.record.Snapshot;
 import dev.lockstep.cluster.snapshot.record.SnapshotStatus;
 import dev.lockstep.cluster.volume.VolumeCalls;
 import dev.lockstep.cluster.volume.VolumeCalls.Demand;
+import dev.lockstep.cluster.volume.VolumeClient;
 import dev.lockstep.colo.volume.ClientServer;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteOptions;
@@ -78,6 +80,12 @@ final class RestoreWriter {
         try (Closer resources = new Closer()) {
             for (RestorePart part : parts) {
                 Gate source = open(part.disk(), resources);
+                // A cluster's own backup lists its encrypted volumes.
+                if (settings.contents().replicas().isEmpty() && ThinMark.isOn(source)) {
+                    throw new IOException(
+                            "%s is an encrypted disk of a pair or a quorum. Restore it to a raw file, and pass that to `lockstep volume create --from` with its --key-file"
+                                    .formatted(part.disk().name()));
+                }
                 if (part.existing() == null) {
                     int replicas = Math.min(replicas(part), replicasMax.getOrDefault(part.volume(), Integer.MAX_VALUE));
                     space.add(part.volume(), source, part.sizeBytes(), replicas, driveClass(part));
@@ -154,9 +162,11 @@ final class RestoreWriter {
         }
     }
 
+    /// An encrypted volume encrypts the disk of a plain one.
     private BlockDevice connect(RestorePart part) throws IOException {
+        String suffix = part.keyId() == null ? ClientServer.RESERVED : ClientServer.ENCRYPTED;
         return network.open(
-                RemoteOptions.of(Objects.requireNonNull(part.existing()).exportWith(ClientServer.RESERVED)));
+                RemoteOptions.of(Objects.requireNonNull(part.existing()).exportWith(suffix)));
     }
 
     void setDriveClass(@Nullable String driveClass) {
@@ -213,14 +223,17 @@ final class RestoreWriter {
             client.deferSchedules(guestVolumes, false);
             return;
         }
+        VolumeClient.Importer importer = export -> {
+            fill(fresh, export);
+            settings.mark(List.of(fresh), false);
+            write(parts.stream().filter(it -> !it.equals(fresh)).toList());
+        };
+        String keyId = fresh.keyId();
         String _ = create(
                 fresh,
-                _ -> client.create(demand(fresh), null, export -> {
-                            fill(fresh, export);
-                            settings.mark(List.of(fresh), false);
-                            write(parts.stream().filter(it -> !it.equals(fresh)).toList());
-                        })
-                        .name());
+                _ -> keyId == null
+                        ? client.create(demand(fresh), null, importer).name()
+                        : client.createEncrypted(demand(fresh), keyId, importer).name());
     }
 
     private Demand demand(RestorePart part) {

@@ -1,10 +1,10 @@
 package dev.lockstep.cluster.catalog;
 
-import java.time.Duration;
-import dev.lockstep.scrub.ScrubSettings;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.VolumeSelector;
+import dev.lockstep.scrub.ScrubSettings;
 import java.io.IOException;
+import java.time.Duration;
 import java.util.Collections;
 import java.util.List;
 import java.util.Map;
@@ -227,6 +227,10 @@ public final class Catalog {
                 edit.put(key, value);
             }
         });
+        if (other.format() > format()) {
+            // The other's volumes may need it.
+            edit.put(FORMAT, Integer.toString(other.format()));
+        }
         other.volumes.values().stream().filter(it -> it.origin() == null).forEach(it -> merge(it, edit));
         return with(edit.over(this));
     }

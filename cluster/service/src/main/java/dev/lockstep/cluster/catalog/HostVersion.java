@@ -4,6 +4,8 @@ import dev.lockstep.cluster.advice.Action;
 import dev.lockstep.cluster.advice.Advice;
 import dev.lockstep.cluster.advice.Note;
 import dev.lockstep.qmp.BuildVersion;
+import java.io.IOException;
+import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import org.jspecify.annotations.Nullable;
@@ -14,7 +16,10 @@ import org.jspecify.annotations.Nullable;
 /// @param release the version of Lockstep; null for a release that does not publish it
 /// @param format the newest catalog format that the host supports
 public record HostVersion(@Nullable String release, int format) {
-    public static final HostVersion CURRENT = new HostVersion(BuildVersion.VERSION, 4);
+    /// The format of a catalog that has had an encrypted volume. A host of format 4 would serve its cipher text.
+    private static final int ENCRYPTION_FORMAT = 5;
+
+    public static final HostVersion CURRENT = new HostVersion(BuildVersion.VERSION, ENCRYPTION_FORMAT);
 
     /// The format that a host must support to run beside this release.
     public static final int OLDEST_FORMAT = 4;
@@ -45,6 +50,22 @@ public record HostVersion(@Nullable String release, int format) {
                         .note(("%s runs a release that is too old to work with Lockstep %s. Upgrade all hosts to"
                                         + " 0.2.0-beta8 first, or stop the service on each host that is not upgraded")
                                 .formatted(host, CURRENT.release)));
+    }
+
+    /// Raises the catalog's format in the edit that creates an encrypted volume.
+    ///
+    /// @throws IOException if that would exclude a host
+    public static CatalogEdit allowEncryption(CatalogEdit edit, ClusterView view) throws IOException {
+        if (view.catalog().format() >= ENCRYPTION_FORMAT) {
+            return edit;
+        }
+        List<String> outdated = view.catalog().presentNames(it -> of(view, it).format < ENCRYPTION_FORMAT);
+        if (!outdated.isEmpty()) {
+            throw new IOException(
+                    "the release on %s cannot serve encrypted volumes; upgrade Lockstep there, and restart its service"
+                            .formatted(String.join(", ", outdated)));
+        }
+        return edit.put(Catalog.FORMAT, Integer.toString(ENCRYPTION_FORMAT));
     }
 
     /// Adds this host's version to an edit, and raises the catalog's format, which excludes the hosts that are too old.

@@ -3,6 +3,7 @@ package dev.lockstep.cluster.catalog;
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
 import com.fasterxml.jackson.annotation.JsonInclude;
+import dev.lockstep.block.encryption.DiskEncryption;
 import dev.lockstep.qmp.VolumeSelector;
 import java.util.HashSet;
 import java.util.List;
@@ -14,12 +15,14 @@ import org.jspecify.annotations.Nullable;
 /// What a volume should be. Its membership record, which only its nodes change, holds what it is.
 ///
 /// @param id random; it distinguishes the volume from an earlier one with the same name
+/// @param sizeBytes the size of its replicas, which includes [#headerBytes]
 /// @param replicas the requested number of replicas
 /// @param hosts the hosts that should have a replica. The first is the first primary
 /// @param surplus other hosts that may still have a replica. Each removes itself after it has deleted its replica
 /// @param origin how the volume is being created; null once it is complete
 /// @param membershipId the ID of its membership record; null until the first primary has been promoted
 /// @param sha256 the digest of a read-only volume's content, in hexadecimal; null for a writable volume
+/// @param keyId the fingerprint of an encrypted volume's key, which never changes; null for a plain volume
 public record VolumeRecord(
         String name,
         String id,
@@ -29,7 +32,8 @@ public record VolumeRecord(
         Set<String> surplus,
         @Nullable Origin origin,
         @Nullable String membershipId,
-        @JsonInclude(JsonInclude.Include.NON_NULL) @Nullable String sha256) {
+        @JsonInclude(JsonInclude.Include.NON_NULL) @Nullable String sha256,
+        @JsonInclude(JsonInclude.Include.NON_NULL) @Nullable String keyId) {
     public static final int REPLICAS_MAX = 5;
     public static final int REPLICAS_DEFAULT = 3;
 
@@ -59,9 +63,10 @@ public record VolumeRecord(
     public VolumeRecord {
         Names.checkVolume(name);
         Names.checkLabel("volume ID", id);
-        if (sizeBytes <= 0 || sizeBytes % SECTOR_BYTES != 0) {
+        long clientBytes = sizeBytes - headerBytes(keyId);
+        if (clientBytes <= 0 || clientBytes % SECTOR_BYTES != 0) {
             throw new IllegalArgumentException(
-                    "the size of a volume must be a positive multiple of 512 bytes, not %d".formatted(sizeBytes));
+                    "the size of a volume must be a positive multiple of 512 bytes, not %d".formatted(clientBytes));
         }
         if (replicas < 1 || replicas > REPLICAS_MAX) {
             throw new IllegalArgumentException(
@@ -70,11 +75,14 @@ public record VolumeRecord(
         if (sha256 != null && !sha256.matches("[0-9a-f]{64}")) {
             throw new IllegalArgumentException("a SHA-256 digest must have 64 hexadecimal digits in lower case");
         }
+        if (keyId != null) {
+            Names.checkLabel("key ID", keyId);
+        }
         hosts = List.copyOf(hosts);
         surplus = Sorted.copyOf(surplus);
     }
 
-    /// Describes a writable volume.
+    /// Describes a plain, writable volume.
     public VolumeRecord(
             String name,
             String id,
@@ -84,11 +92,21 @@ public record VolumeRecord(
             Set<String> surplus,
             @Nullable Origin origin,
             @Nullable String membershipId) {
-        this(name, id, sizeBytes, replicas, hosts, surplus, origin, membershipId, null);
+        this(name, id, sizeBytes, replicas, hosts, surplus, origin, membershipId, null, null);
     }
 
     public boolean isReadOnly() {
         return sha256 != null;
+    }
+
+    /// Returns by how much the replicas and snapshots are larger than the disks that clients see.
+    public long headerBytes() {
+        return headerBytes(keyId);
+    }
+
+    /// Returns the [#headerBytes()] of a volume with this key ID.
+    public static long headerBytes(@Nullable String keyId) {
+        return keyId == null ? 0 : DiskEncryption.HEADER_BYTES;
     }
 
     /// Returns what selects this volume, and no other with its name.
@@ -106,30 +124,30 @@ public record VolumeRecord(
         Set<String> left = new HashSet<>(surplus);
         left.addAll(hosts);
         next.forEach(left::remove);
-        return new VolumeRecord(name, id, sizeBytes, replicas, next, left, origin, membershipId, sha256);
+        return new VolumeRecord(name, id, sizeBytes, replicas, next, left, origin, membershipId, sha256, keyId);
     }
 
     public VolumeRecord withoutSurplus(String host) {
         Set<String> left = new HashSet<>(surplus);
         left.remove(host);
-        return new VolumeRecord(name, id, sizeBytes, replicas, hosts, left, origin, membershipId, sha256);
+        return new VolumeRecord(name, id, sizeBytes, replicas, hosts, left, origin, membershipId, sha256, keyId);
     }
 
     public VolumeRecord withSize(long bytes) {
-        return new VolumeRecord(name, id, bytes, replicas, hosts, surplus, origin, membershipId, sha256);
+        return new VolumeRecord(name, id, bytes, replicas, hosts, surplus, origin, membershipId, sha256, keyId);
     }
 
     public VolumeRecord withReplicas(int count) {
-        return new VolumeRecord(name, id, sizeBytes, count, hosts, surplus, origin, membershipId, sha256);
+        return new VolumeRecord(name, id, sizeBytes, count, hosts, surplus, origin, membershipId, sha256, keyId);
     }
 
     public VolumeRecord withMembershipId(String next) {
-        return new VolumeRecord(name, id, sizeBytes, replicas, hosts, surplus, origin, next, sha256);
+        return new VolumeRecord(name, id, sizeBytes, replicas, hosts, surplus, origin, next, sha256, keyId);
     }
 
     /// Returns the volume at the end of its creation.
     public VolumeRecord completed() {
-        return new VolumeRecord(name, id, sizeBytes, replicas, hosts, surplus, null, membershipId, sha256);
+        return new VolumeRecord(name, id, sizeBytes, replicas, hosts, surplus, null, membershipId, sha256, keyId);
     }
 
     /// Returns how many of a volume's replicas its writes need.

@@ -20,6 +20,7 @@ import java.util.HashMap;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Optional;
 import java.util.Set;
 import java.util.stream.Stream;
@@ -35,6 +36,7 @@ import org.jspecify.annotations.Nullable;
 /// @param io the rates of the host's clients, by the ID of each volume that is not idle
 /// @param absences the hosts that it finds away, by name
 /// @param drives by ID
+/// @param missingKeys the IDs of the keys of encrypted volumes that it lacks
 public record HostReport(
         long totalBytes,
         long freeBytes,
@@ -44,8 +46,10 @@ public record HostReport(
         Map<String, Holdings> snapshots,
         Map<String, IoRates> io,
         Map<String, Away> absences,
-        Map<String, DriveReport> drives) {
+        Map<String, DriveReport> drives,
+        Set<String> missingKeys) {
     public HostReport {
+        missingKeys = Sorted.copyOf(Objects.requireNonNullElse(missingKeys, Set.of()));
         drives = Sorted.copyOf(drives);
     }
 
@@ -55,23 +59,31 @@ public record HostReport(
             @Nullable String poolFault,
             Map<String, VolumeReport> volumes,
             List<String> orphans) {
-        this(totalBytes, freeBytes, poolFault, volumes, orphans, Map.of(), Map.of(), Map.of(), Map.of());
+        this(totalBytes, freeBytes, poolFault, volumes, orphans, Map.of(), Map.of(), Map.of(), Map.of(), Set.of());
     }
 
     public HostReport withSnapshots(Map<String, Holdings> held) {
-        return new HostReport(totalBytes, freeBytes, poolFault, volumes, orphans, held, io, absences, drives);
+        return new HostReport(
+                totalBytes, freeBytes, poolFault, volumes, orphans, held, io, absences, drives, missingKeys);
     }
 
     public HostReport withIo(Map<String, IoRates> rates) {
-        return new HostReport(totalBytes, freeBytes, poolFault, volumes, orphans, snapshots, rates, absences, drives);
+        return new HostReport(
+                totalBytes, freeBytes, poolFault, volumes, orphans, snapshots, rates, absences, drives, missingKeys);
     }
 
     public HostReport withAbsences(Map<String, Away> timed) {
-        return new HostReport(totalBytes, freeBytes, poolFault, volumes, orphans, snapshots, io, timed, drives);
+        return new HostReport(
+                totalBytes, freeBytes, poolFault, volumes, orphans, snapshots, io, timed, drives, missingKeys);
     }
 
     public HostReport withDrives(Map<String, DriveReport> measured) {
-        return new HostReport(totalBytes, freeBytes, poolFault, volumes, orphans, snapshots, io, absences, measured);
+        return new HostReport(
+                totalBytes, freeBytes, poolFault, volumes, orphans, snapshots, io, absences, measured, missingKeys);
+    }
+
+    public HostReport withMissingKeys(Set<String> ids) {
+        return new HostReport(totalBytes, freeBytes, poolFault, volumes, orphans, snapshots, io, absences, drives, ids);
     }
 
     /// Returns the space of the drive that has a host's replica, or else that of the whole pool.

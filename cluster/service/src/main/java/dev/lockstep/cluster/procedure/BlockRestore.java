@@ -5,12 +5,15 @@ import static dev.lockstep.block.checksum.ChecksumFile.BLOCK_BYTES;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.luks.LuksVolume;
+import dev.lockstep.block.luks.ThinMark;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.ClusterStatus;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.guest.GuestStatus;
 import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.colo.Side;
+import dev.lockstep.colo.volume.ClientServer;
 import dev.lockstep.colo.volume.ReadOnlyExports;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.nbd.client.RemoteOptions;
@@ -19,7 +22,7 @@ import java.nio.ByteBuffer;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
-/// Writes the lost blocks of a volume again, and no others.
+/// Writes the lost blocks of a volume again, and no others. Those of an encrypted volume are copied as cipher text.
 public record BlockRestore(ClusterClient client, String name) {
     /// Copies the lost ranges from the same offsets of a source, and returns their size.
     ///
@@ -31,18 +34,30 @@ public record BlockRestore(ClusterClient client, String name) {
                 throw new IOException("none are known; `lockstep volume verify %s` checks every block".formatted(name));
             }
             requireWriter(volume);
-            if (source != null && source.size() > volume.sizeBytes()) {
+            if (source != null && source.size() > volume.storedBytes()) {
                 throw new IOException(
                         "the source is larger than the volume, so it is not a copy of it; choose another");
             }
-            try (RemoteDevice target = RemoteDevice.open(
-                    RemoteOptions.of(volume.exportWith(volume.sha256() == null ? "" : ReadOnlyExports.UNCHANGED)))) {
+            String plain = volume.sha256() == null ? "" : ReadOnlyExports.UNCHANGED;
+            String suffix = volume.encryption() == null ? plain : ClientServer.ENCRYPTED;
+            try (RemoteDevice target = RemoteDevice.open(RemoteOptions.of(volume.exportWith(suffix)))) {
+                if (source != null && volume.encryption() != null && !hasHeaderOf(source, new Gate(target), volume)) {
+                    throw new IOException(
+                            "the source is not encrypted with its key; choose one of its snapshots, or a raw image that was restored from its backup");
+                }
                 return restore(source, new Gate(target));
             }
         } catch (IOException e) {
             throw new IOException(
                     "cannot restore the lost blocks of %s: %s".formatted(Names.quote(name), e.getMessage()), e);
         }
+    }
+
+    /// Whether a source has an encrypted volume's LUKS header. If the volume has lost that, any of Lockstep's passes.
+    private boolean hasHeaderOf(Gate source, Gate target, VolumeStatus volume) throws IOException {
+        boolean hasLostHeader = lost(volume).stream().anyMatch(it -> it.offset() == 0);
+        return ThinMark.isOn(source)
+                && (hasLostHeader || LuksVolume.header(source, 0).equals(LuksVolume.header(target, 0)));
     }
 
     /// A client could write a lost block just before it is restored, and that write would be undone.

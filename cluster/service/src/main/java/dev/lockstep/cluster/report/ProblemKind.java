@@ -17,6 +17,7 @@ public enum ProblemKind {
     LOST_BLOCKS(Severity.CRITICAL, "volume %s has lost blocks", "%d volumes have lost blocks"),
     SPLIT_BRAIN(Severity.CRITICAL, "volume %s has a diverged copy", "%d volumes have a diverged copy"),
     DIFFERENCE(Severity.CRITICAL, "volume %s has failed its scrub", "%d volumes have failed their scrub"),
+    LOCKED(Severity.WARNING, "volume %s is locked", "%d volumes are locked"),
     DEGRADED(Severity.WARNING, "volume %s is degraded", "%d volumes are degraded"),
     REBUILDING(Severity.WARNING, "volume %s is rebuilding", "%d volumes are rebuilding"),
     REPLICA(Severity.WARNING, "volume %s has a replica to check", "%d volumes have a replica to check"),

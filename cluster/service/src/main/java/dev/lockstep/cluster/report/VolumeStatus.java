@@ -5,6 +5,7 @@ import com.fasterxml.jackson.annotation.JsonInclude;
 import dev.lockstep.block.Units;
 import dev.lockstep.cluster.catalog.ClaimOwner;
 import dev.lockstep.cluster.catalog.DriveRecord;
+import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.catalog.VolumeSettings.Restored;
 import dev.lockstep.colo.Side;
 import dev.lockstep.nbd.NbdUri;
@@ -18,6 +19,7 @@ import org.jspecify.annotations.Nullable;
 
 /// The status of a volume. `RecordJson.tree` gives its JSON form.
 ///
+/// @param sizeBytes the size that clients see
 /// @param replicas the requested number of replicas
 /// @param inSync how many replicas are online and in sync
 /// @param health `creating`, `healthy`, `rebuilding`, `degraded` or `unavailable`
@@ -35,6 +37,7 @@ import org.jspecify.annotations.Nullable;
 /// @param claimOwner `operator` or `orchestrator`; null without a holder
 /// @param driveClass the class of the drives for its replicas; null for any drive
 /// @param restored the backup that it was restored from under its own name; null if there is none
+/// @param encryption null for a plain volume
 @SuppressWarnings("InvalidParam") // The comment names a value.
 public record VolumeStatus(
         String name,
@@ -59,7 +62,8 @@ public record VolumeStatus(
         @JsonInclude(JsonInclude.Include.NON_NULL) @Nullable String holder,
         @JsonInclude(JsonInclude.Include.NON_NULL) @Nullable ClaimOwner claimOwner,
         @JsonInclude(JsonInclude.Include.NON_NULL) @Nullable String driveClass,
-        @JsonInclude(JsonInclude.Include.NON_NULL) @Nullable Restored restored) {
+        @JsonInclude(JsonInclude.Include.NON_NULL) @Nullable Restored restored,
+        @JsonInclude(JsonInclude.Include.NON_NULL) @Nullable Encryption encryption) {
     /// How long a command that needs an unused volume waits for its clients to go. A client's close does not wait for
     /// the server.
     public static final Duration DISCONNECT_TIMEOUT = Duration.ofSeconds(3);
@@ -68,6 +72,26 @@ public record VolumeStatus(
     ///
     /// @param clients the number of connections
     public record ClientHost(String host, int clients) {}
+
+    /// The encryption of a volume.
+    ///
+    /// @param keyId the fingerprint of its key
+    /// @param lockedHosts the responding hosts that lack the key, and so refuse its clients
+    public record Encryption(String keyId, List<String> lockedHosts) {}
+
+    /// Returns the fingerprint of its key; null for a plain volume.
+    public @Nullable String keyId() {
+        return encryption == null ? null : encryption.keyId();
+    }
+
+    public List<String> lockedHosts() {
+        return encryption == null ? List.of() : encryption.lockedHosts();
+    }
+
+    /// Returns the size of its replicas, to which the offsets of scrubs and of lost blocks refer.
+    public long storedBytes() {
+        return sizeBytes + VolumeRecord.headerBytes(keyId());
+    }
 
     /// Returns the owner of the claim on a volume that has a holder.
     public ClaimOwner owner() {

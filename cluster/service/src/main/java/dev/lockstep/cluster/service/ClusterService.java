@@ -24,6 +24,7 @@ import dev.lockstep.cluster.host.ReplicaSpace;
 import dev.lockstep.cluster.host.SpaceMeter;
 import dev.lockstep.cluster.keys.KeyRotation;
 import dev.lockstep.cluster.keys.LocalKeys;
+import dev.lockstep.cluster.keys.VolumeKeys;
 import dev.lockstep.cluster.schedule.ScheduleDependent;
 import dev.lockstep.cluster.schedule.Scheduler;
 import dev.lockstep.cluster.schedule.SnapshotSchedules;
@@ -99,6 +100,7 @@ public final class ClusterService implements AutoCloseable {
     private final SnapshotSchedules snapshotSchedules;
     private final BackupService backups;
     private final LocalKeys keys;
+    private final VolumeKeys volumeKeys;
     private final List<Loop> loops = new CopyOnWriteArrayList<>();
 
     private ClusterService(HostConfig config, Environment environment) {
@@ -111,6 +113,7 @@ public final class ClusterService implements AutoCloseable {
                 environment.network(),
                 CatalogMigration::edit);
         keys = new LocalKeys(host);
+        volumeKeys = new VolumeKeys(host);
         planning = new Planning(host);
         rebalancer = new Rebalancer(host, (view, reports, volume) -> new Copies(view, reports).allowsMove(volume));
         clones = new LocalClones(host, snapshot -> snapshots().open(snapshot));
@@ -121,8 +124,8 @@ public final class ClusterService implements AutoCloseable {
         guests = new GuestService(
                 new GuestHost(config.name(), config.export(), fence, host.peers(), environment.libvirt()),
                 host.store());
-        ReplicaHooks hooks =
-                new ReplicaHooks(clones, Copies::objection, SnapshotIndex::fullNames, guests::superviseVolume);
+        ReplicaHooks hooks = new ReplicaHooks(
+                clones, Copies::objection, SnapshotIndex::fullNames, volumeKeys, guests::superviseVolume);
         workers = new VolumeWorkers(
                 host,
                 sampler,
@@ -136,7 +139,7 @@ public final class ClusterService implements AutoCloseable {
                 config.name(), host.store(), guests::definitions, SnapshotService::construction, host.events()::record);
         SnapshotHost snapshotHost = new SnapshotHost(host, nodes, host.peers());
         snapshots = new SnapshotService(
-                snapshotHost, (volumes, required) -> MountFreeze.begin(host.peers(), volumes, required));
+                snapshotHost, volumeKeys, (volumes, required) -> MountFreeze.begin(host.peers(), volumes, required));
         guestSnapshots = new GuestSnapshots(snapshotHost, snapshots, guests);
         snapshotSchedules = new SnapshotSchedules(snapshotHost, snapshots, guestSnapshots, scheduler);
         snapshotSchedules.register();
@@ -169,7 +172,8 @@ public final class ClusterService implements AutoCloseable {
 
     private void run() throws IOException, InterruptedException {
         EtcdMembers etcd = new EtcdMembers(host);
-        register(new StatusCommands(host, etcd, planning, workers, guests, snapshots, scheduler, keys).commands());
+        register(new StatusCommands(host, etcd, planning, workers, guests, snapshots, scheduler, keys, volumeKeys)
+                .commands());
         register(new HostCommands(host, etcd, guests.evacuation()).commands());
         register(new AddressCommands(host, etcd, guests).commands());
         register(new CatalogCommands(host).commands());
@@ -177,6 +181,7 @@ public final class ClusterService implements AutoCloseable {
         register(drives.commands());
         register(workers.commands());
         register(keys.commands());
+        register(volumeKeys.commands());
         register(new KeyRotation(host, keys).commands());
         register(guests.commands());
         register(claims.commands());
@@ -198,10 +203,12 @@ public final class ClusterService implements AutoCloseable {
         if (socket != null) {
             Address _ = control.listen(socket);
         }
+        volumeKeys.load();
         host.start(CATALOG_TIMEOUT);
         workers.start();
         sampler.start();
         keys.start();
+        follow("volume keys", volumeKeys);
         follow("etcd address", etcd::renumber);
         follow("planner", planning);
         follow("rebalancing", rebalancer);

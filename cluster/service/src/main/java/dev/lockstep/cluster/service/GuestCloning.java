@@ -46,7 +46,7 @@ record GuestCloning(LocalHost host, VolumeCreation creation, CloneCommands clone
             for (Snapshot source : group.volumes()) {
                 String name = Objects.requireNonNull(names.get(source.volume()));
                 try {
-                    ids.put(name, clones.begin(name, source, source.sizeBytes(), null, null));
+                    ids.put(name, clones.begin(name, source, null, null, null));
                 } catch (IOException e) {
                     throw new IOException("its volume %s: %s".formatted(Names.quote(name), e.getMessage()), e);
                 }

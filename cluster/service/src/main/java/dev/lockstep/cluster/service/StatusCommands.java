@@ -19,6 +19,7 @@ import dev.lockstep.cluster.host.LocalHost;
 import dev.lockstep.cluster.host.SpaceMeter;
 import dev.lockstep.cluster.host.StatusSample;
 import dev.lockstep.cluster.keys.LocalKeys;
+import dev.lockstep.cluster.keys.VolumeKeys;
 import dev.lockstep.cluster.report.Problem;
 import dev.lockstep.cluster.report.ProblemKind;
 import dev.lockstep.cluster.schedule.Scheduler;
@@ -42,14 +43,16 @@ record StatusCommands(
         GuestService guests,
         SnapshotService snapshots,
         Scheduler scheduler,
-        LocalKeys keys) {
+        LocalKeys keys,
+        VolumeKeys volumeKeys) {
     List<Command<?>> commands() {
         return List.of(
                 ClusterCalls.STATUS.serve(_ -> status()),
                 ClusterCalls.CLIENT_LIST.serve(it -> volumesWithClients(it.name())),
                 HostCalls.REPORT.serve(it -> workers.report(it.volume())
                         .withSnapshots(snapshots.holdings(it.volume()))
-                        .withAbsences(planning.absences())));
+                        .withAbsences(planning.absences())
+                        .withMissingKeys(volumeKeys.missing())));
     }
 
     private ClusterStatus status() throws InterruptedException {

@@ -8,6 +8,7 @@ import dev.lockstep.cluster.access.HostKeys;
 import dev.lockstep.cluster.access.KeyFiles;
 import dev.lockstep.cluster.access.KeyRing;
 import dev.lockstep.cluster.access.SetupFiles;
+import dev.lockstep.cluster.access.VolumeKey;
 import java.io.IOException;
 import java.io.InputStream;
 import java.net.UnixDomainSocketAddress;
@@ -19,8 +20,8 @@ import java.util.Objects;
 /// Both ends of `lockstep-keys.socket`. The packaged service can neither write `/etc/lockstep` nor restart etcd, so a
 /// helper with root's permissions does that.
 ///
-/// A request is the text of a [KeyRing] or the word `restart-etcd`, up to the end of the input. The reply is [#OK] or
-/// an error. The request chooses no path and no command.
+/// A request is the text of a [KeyRing], that of a [VolumeKey] or the word `restart-etcd`, up to the end of the input.
+/// The reply is [#OK] or an error. The request chooses no path and no command.
 public final class KeyHelper implements HostKeys.Installer {
     public static final String OK = "ok";
 
@@ -33,6 +34,11 @@ public final class KeyHelper implements HostKeys.Installer {
         @Override
         public void install(KeyRing ring) throws IOException {
             write(files, ring);
+        }
+
+        @Override
+        public void install(VolumeKey key) throws IOException {
+            key.write(files.volumeKeys(), files.serviceGroup());
         }
 
         @Override
@@ -52,7 +58,9 @@ public final class KeyHelper implements HostKeys.Installer {
     /// Executes one request, as root.
     public static void serve(InputStream input, KeyFiles files) throws IOException, InterruptedException {
         TextFile request = TextFile.decode("the request", input.readNBytes(MESSAGE_BYTES_MAX));
-        if (!request.text().equals(RESTART_ETCD)) {
+        if (VolumeKey.isKey(request.text())) {
+            new Direct(files).install(new VolumeKey(request.text()));
+        } else if (!request.text().equals(RESTART_ETCD)) {
             write(files, KeyRing.parse("the request", request));
         } else if (files.hasMember()) {
             SystemServices.restartEtcd();
@@ -70,6 +78,11 @@ public final class KeyHelper implements HostKeys.Installer {
     @Override
     public void install(KeyRing ring) throws IOException {
         send(ring.text());
+    }
+
+    @Override
+    public void install(VolumeKey key) throws IOException {
+        send(key.hex());
     }
 
     @Override

@@ -73,7 +73,7 @@ public record Inventory(
         }
     }
 
-    /// A snapshot.
+    /// A snapshot, with the size that clients see.
     ///
     /// @param pinnedBy what keeps it from being deleted
     public record Saved(Snapshot snapshot, List<String> pinnedBy) {}
@@ -112,7 +112,7 @@ public record Inventory(
         VolumeSettings settings = VolumeSettings.of(catalog, volume);
         return new Volume(
                 volume.name(),
-                volume.sizeBytes(),
+                volume.sizeBytes() - volume.headerBytes(),
                 volume.replicas(),
                 settings.iops(),
                 settings.bytesPerSecond(),
@@ -122,7 +122,7 @@ public record Inventory(
                 VolumeClaim.holderOf(catalog, volume.name()).orElse(null),
                 new SnapshotIndex(catalog)
                         .of(volume).stream()
-                                .map(it -> new Saved(it, SnapshotIndex.holders(view, it)))
+                                .map(it -> new Saved(it.withoutHeader(volume), SnapshotIndex.holders(view, it)))
                                 .toList(),
                 Stream.of(ClaimOwner.values())
                         .filter(party -> VolumeClaim.held(catalog, volume.name()).stream()

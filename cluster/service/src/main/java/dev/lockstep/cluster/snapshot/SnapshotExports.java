@@ -3,8 +3,11 @@ package dev.lockstep.cluster.snapshot;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.keys.VolumeKeys;
 import dev.lockstep.cluster.snapshot.record.Snapshot;
 import dev.lockstep.cluster.snapshot.record.SnapshotIndex;
+import dev.lockstep.colo.volume.ClientLayer;
+import dev.lockstep.colo.volume.ClientServer;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.Exports;
 import java.util.List;
@@ -15,23 +18,43 @@ import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.stream.Collectors;
+import org.jspecify.annotations.Nullable;
 
 /// The read-only exports of the snapshots in the catalog, for a host's clients or for the other hosts.
 /// Thread-safe.
 ///
 /// A client selects `VOLUME@NAME`, and reads any copy. A host selects `VOLUME@ID`, and reads only this host's
-/// copy.
+/// copy. Of an encrypted volume, clients receive the plain text, unless they append [ClientServer#ENCRYPTED].
 final class SnapshotExports implements Exports {
+    /// @param layer null if `export` has the stored bytes
+    /// @param encrypted the export of the bytes below the layer
     /// @param connections closes each connection
-    private record Served(Snapshot snapshot, SnapshotReader reader, Export export, Queue<Runnable> connections) {}
+    private record Served(
+            Snapshot snapshot,
+            SnapshotReader reader,
+            @Nullable ClientLayer layer,
+            Export export,
+            Export encrypted,
+            Queue<Runnable> connections) {
+        Answer answer(boolean wantsEncrypted) {
+            if (layer == null) {
+                return wantsEncrypted ? Refused.absent(encrypted.name()) : new Found(export);
+            }
+            return wantsEncrypted
+                    ? new Found(encrypted)
+                    : layer.refusal().<Answer>map(Refused::new).orElseGet(() -> new Found(export));
+        }
+    }
 
     private final SnapshotHost host;
+    private final VolumeKeys keys;
     private final boolean forClients;
 
     /// By [Snapshot#key].
     private final Map<String, Served> served = new ConcurrentHashMap<>();
 
-    SnapshotExports(SnapshotHost host, boolean forClients) {
+    SnapshotExports(SnapshotHost host, VolumeKeys keys, boolean forClients) {
+        this.keys = keys;
         this.host = host;
         this.forClients = forClients;
     }
@@ -40,29 +63,43 @@ final class SnapshotExports implements Exports {
         return snapshot.volume() + "@" + snapshot.id();
     }
 
-    private Optional<Snapshot> find(String name) {
+    private Optional<Served> find(String name) {
         ClusterView view = host.store().view();
         int at = name.indexOf('@');
         return Optional.ofNullable(at < 0 ? null : view.catalog().volumes().get(name.substring(0, at)))
                 .filter(_ -> host.isMember(view))
                 .flatMap(it -> new SnapshotIndex(view.catalog()).find(it, name.substring(at + 1)))
-                .filter(it -> forClients || peerName(it).equals(name));
+                .filter(it -> forClients || peerName(it).equals(name))
+                .flatMap(it -> serve(view, it));
     }
 
-    private Served serve(Snapshot snapshot) {
-        return served.computeIfAbsent(snapshot.key(), _ -> {
-            SnapshotReader reader = new SnapshotReader(host, snapshot, forClients);
-            Export export = new Export(
-                    forClients ? snapshot.fullName() : peerName(snapshot),
-                    "snapshot of " + snapshot.time(),
-                    Gate.readOnly(reader));
-            return new Served(snapshot, reader, export, new ConcurrentLinkedQueue<>());
-        });
+    private Optional<Served> serve(ClusterView view, Snapshot snapshot) {
+        return new SnapshotIndex(view.catalog())
+                .volumeOf(snapshot)
+                .map(volume -> served.computeIfAbsent(snapshot.key(), _ -> open(volume, snapshot)));
+    }
+
+    private Served open(VolumeRecord volume, Snapshot snapshot) {
+        String name = forClients ? snapshot.fullName() : peerName(snapshot);
+        SnapshotReader reader = new SnapshotReader(host, snapshot, forClients);
+        Gate stored = Gate.readOnly(reader);
+        ClientLayer layer = forClients ? keys.layer(volume).orElse(null) : null;
+        Gate root = layer == null ? stored : Gate.readOnly(layer.over(name, stored));
+        return new Served(
+                snapshot,
+                reader,
+                layer,
+                new Export(name, "snapshot of " + snapshot.time(), root),
+                new Export(name + ClientServer.ENCRYPTED, stored),
+                new ConcurrentLinkedQueue<>());
     }
 
     @Override
     public Answer resolve(String name) {
-        return find(name).<Answer>map(it -> new Found(serve(it).export())).orElseGet(() -> Refused.absent(name));
+        boolean wantsEncrypted = name.endsWith(ClientServer.ENCRYPTED);
+        return find(wantsEncrypted ? name.substring(0, name.lastIndexOf('/')) : name)
+                .map(it -> it.answer(wantsEncrypted))
+                .orElseGet(() -> Refused.absent(name));
     }
 
     @Override
@@ -70,14 +107,17 @@ final class SnapshotExports implements Exports {
         ClusterView view = host.store().view();
         return forClients && host.isMember(view)
                 ? new SnapshotIndex(view.catalog())
-                        .all().stream().map(it -> serve(it).export()).toList()
+                        .all().stream()
+                                .flatMap(it -> serve(view, it).stream())
+                                .map(Served::export)
+                                .toList()
                 : List.of();
     }
 
     @Override
     public Attachment attach(Export export, Runnable hangUp) {
         Optional<Served> found = served.values().stream()
-                .filter(it -> it.export().equals(export))
+                .filter(it -> it.export().equals(export) || it.encrypted().equals(export))
                 .findAny();
         if (found.isEmpty()) {
             hangUp.run();

@@ -6,6 +6,7 @@ import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.host.HostReport.Holdings;
+import dev.lockstep.cluster.keys.VolumeKeys;
 import dev.lockstep.cluster.snapshot.record.Clone;
 import dev.lockstep.cluster.snapshot.record.PendingReverts;
 import dev.lockstep.cluster.snapshot.record.Pin;
@@ -72,13 +73,13 @@ public final class SnapshotService implements AutoCloseable {
     private final SnapshotExports clients;
     private final SnapshotExports peers;
 
-    public SnapshotService(SnapshotHost host, MountFreezer mounts) {
+    public SnapshotService(SnapshotHost host, VolumeKeys keys, MountFreezer mounts) {
         this.host = host;
         this.mounts = mounts;
         cleaner = new SnapshotCleaner(host);
         local = new LocalSnapshots(host);
-        clients = new SnapshotExports(host, true);
-        peers = new SnapshotExports(host, false);
+        clients = new SnapshotExports(host, keys, true);
+        peers = new SnapshotExports(host, keys, false);
     }
 
     /// Returns the restore or the revert that is about to overwrite a volume; empty if there is none.

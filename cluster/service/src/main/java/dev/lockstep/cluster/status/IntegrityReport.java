@@ -39,7 +39,7 @@ record IntegrityReport(ClusterView view, VolumeRecord volume, Map<String, HostRe
                         .map(it -> "%s (%s%s)"
                                 .formatted(
                                         volume.name(),
-                                        Units.percent(volume.sizeBytes() - it.uncheckedBytes(), volume.sizeBytes()),
+                                        Units.percent(volume.storedBytes() - it.uncheckedBytes(), volume.storedBytes()),
                                         pause(volume))))
                 .toList();
         return unchecked.isEmpty()

@@ -321,13 +321,24 @@ public final class StatusBuilder {
         IntegrityReport integrity = new IntegrityReport(view, volume, reports);
         Optional<Note> loss = integrity.note();
         loss.ifPresent(note -> symptoms.add(new Symptom(ProblemKind.LOST_BLOCKS, note)));
+        List<String> locked = lockedHosts(volume);
+        boolean isLockedEverywhere = !locked.isEmpty() && locked.size() == reports.size();
+        if (!locked.isEmpty()) {
+            Advice unlock = Advice.to(Action.UNLOCK_VOLUME).onVolume(volume.name());
+            String text =
+                    "its key is missing on %s, where clients are refused; start a host that has the key, or run %s"
+                            .formatted(String.join(", ", locked), unlock.command());
+            symptoms.add(
+                    new Symptom(isLockedEverywhere ? ProblemKind.UNAVAILABLE : ProblemKind.LOCKED, unlock.note(text)));
+        }
+        String keyId = volume.keyId();
         VolumeStatus status = new VolumeStatus(
                 volume.name(),
                 volume.id(),
-                sizeBytes,
+                sizeBytes - volume.headerBytes(),
                 volume.replicas(),
                 inSync,
-                forClients(scrub.health(health), reverting || restoring, loss.isPresent()),
+                forClients(scrub.health(health), reverting || restoring || isLockedEverywhere, loss.isPresent()),
                 primary.map(it -> it.facts().membership().primary()).orElse(null),
                 byHost.values().stream()
                         .mapToInt(HostReport.VolumeReport::clients)
@@ -359,8 +370,19 @@ public final class StatusBuilder {
                         .map(VolumeClaim::owner)
                         .orElse(null),
                 settings.driveClass().isEmpty() ? null : settings.driveClass(),
-                settings.restored());
+                settings.restored(),
+                keyId == null ? null : new VolumeStatus.Encryption(keyId, locked));
         return new Examined(status, symptoms);
+    }
+
+    /// Returns the responding hosts that lack a volume's key. Its creation passes the key to them.
+    private List<String> lockedHosts(VolumeRecord volume) {
+        return reports.entrySet().stream()
+                .filter(_ -> volume.keyId() != null && volume.origin() == null)
+                .filter(it -> it.getValue().missingKeys().contains(volume.keyId()))
+                .map(Map.Entry::getKey)
+                .sorted()
+                .toList();
     }
 
     /// Returns the health that clients experience, given that of the replicas.

@@ -1,5 +1,7 @@
 package dev.lockstep.cluster.volume;
 
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.luks.ThinMark;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.call.Peers;
@@ -114,7 +116,13 @@ final class Adoption {
                     "%s has no state file of a pair; name it, or use `lockstep volume create --from`".formatted(file));
         }
         DiskMarks marks = DiskMarks.read(disks);
-        long sizeBytes = size(disks);
+        Content content = readContent(disks);
+        if (content.isEncrypted()) {
+            throw new IOException(
+                    "%s is encrypted; copy it with `lockstep volume create --from`, and pass its --key-file"
+                            .formatted(file));
+        }
+        long sizeBytes = content.sizeBytes();
         try (StateFile stateFile = StateFile.open(state, marks, () -> List.of(sizeBytes))) {
             DurableRecord stored =
                     stateFile.record().orElseThrow(() -> new IOException("%s was never in a pair".formatted(file)));
@@ -136,10 +144,13 @@ final class Adoption {
         }
     }
 
-    private static long size(Disks disks) throws IOException {
+    private record Content(long sizeBytes, boolean isEncrypted) {}
+
+    private static Content readContent(Disks disks) throws IOException {
         NamedImage.check(disks.all().getFirst().tree(), Use.REPLICATE);
         try (OpenImage image = OpenImage.open(disks.all().getFirst().tree(), Inherited.NOTHING, Drivers.all())) {
-            return image.connect(true).size();
+            Gate disk = image.connect(true);
+            return new Content(disk.size(), ThinMark.isOn(disk));
         } catch (IOException e) {
             throw new IOException("%s; stop the pair first".formatted(e.getMessage()), e);
         }

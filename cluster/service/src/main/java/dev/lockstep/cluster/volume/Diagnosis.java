@@ -417,9 +417,11 @@ public final class Diagnosis {
                 .onVolume(volume.name())
                 .onHost(host)
                 .onItem(image);
+        String options =
+                image.substring(image.lastIndexOf('.') + 1) + (volume.keyId() == null ? "" : " and its --key-file");
         String text =
                 "save its data: on %s, copy %s out of the pool, and run %s with -f %s. Check the new volume, which has no snapshots, before you delete this one"
-                        .formatted(host, image, create.command(), image.substring(image.lastIndexOf('.') + 1));
+                        .formatted(host, image, create.command(), options);
         return best().map(this::advise)
                 .map(it ->
                         Note.of(text + " or " + it.text(), create, it.advice().getFirst()))

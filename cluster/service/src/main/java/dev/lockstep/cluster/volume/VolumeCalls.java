@@ -39,7 +39,12 @@ public final class VolumeCalls {
             Long data,
 
             @Argument("The class of the drives for its replicas. By default, any drive is used.") @Nullable
-            String driveClass) {}
+            String driveClass,
+
+            @Argument(
+                    "With `import`, the fingerprint of the key that encrypts it. Its LUKS header is written through the export `NAME/encrypted`.")
+            @Nullable
+            String keyId) {}
 
     /// One volume of a restore or an import.
     public record Demand(

@@ -70,7 +70,7 @@ public class VolumeClient implements AutoCloseable {
 
     /// Creates an empty volume on hosts that have room for its data.
     public VolumeStatus create(VolumeCalls.Demand volume) throws IOException, InterruptedException {
-        return begin(volume, false, null);
+        return begin(volume, false, null, null);
     }
 
     /// Creates a volume with content, on hosts that have room for it. If the importer fails or this process ends
@@ -79,10 +79,21 @@ public class VolumeClient implements AutoCloseable {
     /// @param sha256 the digest of the content, for a read-only volume; null for a writable one
     public VolumeStatus create(VolumeCalls.Demand volume, @Nullable String sha256, Importer importer)
             throws IOException, InterruptedException {
-        String name = volume.name();
-        VolumeStatus created = begin(volume, true, sha256);
+        return fill(begin(volume, true, sha256, null), sha256 == null ? "" : ClientServer.RESERVED, importer);
+    }
+
+    /// Creates an encrypted volume, whose importer writes the LUKS header and any cipher text. If it fails or this
+    /// process ends first, the volume is deleted.
+    public VolumeStatus createEncrypted(VolumeCalls.Demand volume, String keyId, Importer importer)
+            throws IOException, InterruptedException {
+        return fill(begin(volume, true, null, keyId), ClientServer.ENCRYPTED, importer);
+    }
+
+    private VolumeStatus fill(VolumeStatus created, String exportSuffix, Importer importer)
+            throws IOException, InterruptedException {
+        String name = created.name();
         try {
-            importer.write(created.exportWith(sha256 == null ? "" : ClientServer.RESERVED));
+            importer.write(created.exportWith(exportSuffix));
         } catch (IOException | InterruptedException | RuntimeException e) {
             try {
                 Nothing _ = call(VolumeCalls.END_IMPORT, new VolumeCalls.EndImport(name, created.id(), false));
@@ -95,9 +106,11 @@ public class VolumeClient implements AutoCloseable {
         return volume(name);
     }
 
-    private VolumeStatus begin(VolumeCalls.Demand volume, boolean importing, @Nullable String sha256)
+    private VolumeStatus begin(
+            VolumeCalls.Demand volume, boolean importing, @Nullable String sha256, @Nullable String keyId)
             throws IOException, InterruptedException {
-        boolean takesData = importing || volume.data() > 0;
+        // An encrypted volume is imported even if it stays empty.
+        boolean takesData = (importing && keyId == null) || volume.data() > 0;
         return call(
                 VolumeCalls.CREATE,
                 new VolumeCalls.Create(
@@ -107,7 +120,8 @@ public class VolumeClient implements AutoCloseable {
                         importing,
                         sha256,
                         takesData ? volume.data() : null,
-                        volume.driveClass()));
+                        volume.driveClass(),
+                        keyId));
     }
 
     /// Grows a volume, and returns when it has the new size.

@@ -84,12 +84,17 @@ public record VolumeCommands(
         if (request.sha256() != null && !request.importing()) {
             throw new IOException("a read-only volume needs content; pass `import`");
         }
+        if (request.keyId() != null && (!request.importing() || request.sha256() != null)) {
+            throw new IOException(
+                    "an encrypted volume needs its header, and is writable; pass `import`, and no `sha256`");
+        }
         String id = creation.begin(
                 request.name(),
                 request.size(),
                 replicas == null ? null : count(replicas),
                 VolumeCreation.Addition.NONE,
                 request.sha256(),
+                request.keyId(),
                 request.data(),
                 Objects.requireNonNullElse(request.driveClass(), ""));
         if (!request.importing()) {
@@ -139,6 +144,7 @@ public record VolumeCommands(
         if (isRestored ? before.primary() == null : before.health() == VolumeStatus.Health.UNAVAILABLE) {
             throw new IOException("it is unavailable; see `lockstep volume status`");
         }
+        long storedBytes = request.size() + VolumeRecord.headerBytes(before.keyId());
         amend(request.name(), (view, volume) -> {
             boolean keepsSize =
                     request.size() == before.sizeBytes() && volume.id().equals(before.id());
@@ -148,17 +154,18 @@ public record VolumeCommands(
             if (volume.isReadOnly()) {
                 throw new IOException("it is read-only; clone a snapshot of it for a writable copy");
             }
-            VolumeRecord grown = volume.withSize(request.size());
+            VolumeRecord grown = volume.withSize(request.size() + volume.headerBytes());
             // The present size withdraws a request that the replicas have not followed.
             if (keepsSize) {
                 return grown;
             }
-            if (request.size() < volume.sizeBytes()) {
-                throw new IOException("it has %d bytes, and a volume cannot shrink".formatted(volume.sizeBytes()));
+            if (grown.sizeBytes() < volume.sizeBytes()) {
+                throw new IOException("it has %d bytes, and a volume cannot shrink"
+                        .formatted(volume.sizeBytes() - volume.headerBytes()));
             }
             HostRoom room = new HostRoom(view);
             for (HostRecord member : view.catalog().presentHosts()) {
-                Optional<String> lack = room.lackOfSpace(member, volume, request.size() - volume.sizeBytes());
+                Optional<String> lack = room.lackOfSpace(member, volume, grown.sizeBytes() - volume.sizeBytes());
                 if (volume.hosts().contains(member.name()) && lack.isPresent() && !grown.equals(volume)) {
                     throw new IOException(lack.get() + "; add space, or move the replica");
                 }
@@ -169,14 +176,14 @@ public record VolumeCommands(
                 request.name(),
                 it -> it.status().sizeBytes() >= request.size()
                         ? it.status().inSync() >= before.inSync()
-                        : it.rejection(request.size()).isPresent(),
+                        : it.rejection(storedBytes).isPresent(),
                 RESIZE_TIMEOUT);
         VolumeStatus after = last.status();
         if (after.sizeBytes() >= request.size() && after.primary() != null) {
-            HostCalls.awaitServing(host, request.name(), after.id(), request.size());
+            HostCalls.awaitServing(host, request.name(), after.id(), storedBytes);
             return;
         }
-        Optional<String> refusal = last.rejection(request.size());
+        Optional<String> refusal = last.rejection(storedBytes);
         if (refusal.isEmpty() || after.primary() == null) {
             throw new IOException(
                     "it has not grown yet, and the cluster keeps trying; " + String.join("; ", after.notes()));
@@ -184,8 +191,8 @@ public record VolumeCommands(
         // Each further attempt would pause the clients, and keep the primary from all other steps.
         amend(
                 request.name(),
-                (_, volume) -> volume.id().equals(after.id()) && volume.sizeBytes() == request.size()
-                        ? volume.withSize(after.sizeBytes())
+                (_, volume) -> volume.id().equals(after.id()) && volume.sizeBytes() == storedBytes
+                        ? volume.withSize(after.storedBytes())
                         : volume);
         throw new IOException(refusal.get() + "; the volume keeps its size");
     }

@@ -3,6 +3,7 @@ package dev.lockstep.cluster.volume;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.HostVersion;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.catalog.VolumeSettings;
@@ -62,6 +63,7 @@ public final class VolumeCreation implements AutoCloseable {
     ///
     /// @param replicas null for the default
     /// @param sha256 see [VolumeRecord#sha256]
+    /// @param keyId see [VolumeRecord#keyId]. Its header is added to the size
     /// @param dataBytes how much is about to be copied into it; null if it stays empty, so that its size must fit
     /// @param driveClass empty for any drive
     public String begin(
@@ -70,6 +72,7 @@ public final class VolumeCreation implements AutoCloseable {
             @Nullable Integer replicas,
             Addition addition,
             @Nullable String sha256,
+            @Nullable String keyId,
             @Nullable Long dataBytes,
             String driveClass)
             throws IOException, InterruptedException {
@@ -95,6 +98,7 @@ public final class VolumeCreation implements AutoCloseable {
                                 replicas,
                                 addition,
                                 sha256,
+                                keyId,
                                 driveClass,
                                 space,
                                 dataBytes));
@@ -121,6 +125,7 @@ public final class VolumeCreation implements AutoCloseable {
             @Nullable Integer replicas,
             Addition addition,
             @Nullable String sha256,
+            @Nullable String keyId,
             String driveClass,
             SpaceCheck space,
             @Nullable Long dataBytes)
@@ -137,13 +142,14 @@ public final class VolumeCreation implements AutoCloseable {
         VolumeRecord empty = new VolumeRecord(
                 name,
                 id,
-                sizeBytes,
+                sizeBytes + VolumeRecord.headerBytes(keyId),
                 count,
                 List.of(),
                 Set.of(),
                 new VolumeRecord.Origin(host.name(), Map.of()),
                 null,
-                sha256);
+                sha256,
+                keyId);
         placement.assumeClass(empty, driveClass);
         VolumeRecord volume = placement.fill(empty);
         // The planner adds the replicas whose hosts are away.
@@ -163,7 +169,7 @@ public final class VolumeCreation implements AutoCloseable {
         CatalogEdit edit = VolumeSettings.DEFAULT
                 .withDriveClass(driveClass)
                 .addTo(new CatalogEdit().put(placed), view.catalog(), placed);
-        return addition.addTo(edit, view, placed);
+        return addition.addTo(keyId == null ? edit : HostVersion.allowEncryption(edit, view), view, placed);
     }
 
     /// A host that was chosen for a replica no longer responds.

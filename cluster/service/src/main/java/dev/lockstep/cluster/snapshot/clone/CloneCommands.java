@@ -55,20 +55,26 @@ public record CloneCommands(LocalHost host, VolumeCreation creation, LocalClones
     private void cloneVolume(CloneVolume request) throws IOException, InterruptedException {
         Snapshot source =
                 new SnapshotIndex(host.store().refresh().catalog()).require(SnapshotName.parse(request.from()));
-        long size = Objects.requireNonNullElse(request.size(), source.sizeBytes());
-        if (size < source.sizeBytes()) {
-            throw new IOException("%s has %d bytes, which is more than SIZE; pass a larger SIZE, or none"
-                    .formatted(source.fullName(), source.sizeBytes()));
-        }
-        creation.end(request.name(), begin(request.name(), source, size, request.replicas(), request.driveClass()));
+        creation.end(
+                request.name(),
+                begin(request.name(), source, request.size(), request.replicas(), request.driveClass()));
     }
 
-    /// Creates a clone that reads as its snapshot. The caller must pass its ID to [VolumeCreation#end].
+    /// Creates a clone that reads as its snapshot, and has its key. The caller must pass its ID to
+    /// [VolumeCreation#end].
+    ///
+    /// @param size in bytes, as clients see it; null for that of the snapshot
     public String begin(
-            String name, Snapshot source, long sizeBytes, @Nullable Long replicas, @Nullable String driveClass)
+            String name, Snapshot source, @Nullable Long size, @Nullable Long replicas, @Nullable String driveClass)
             throws IOException, InterruptedException {
         ClusterView view = host.view();
         VolumeRecord origin = new SnapshotIndex(view.catalog()).requireVolume(source);
+        long sourceBytes = source.sizeBytes() - origin.headerBytes();
+        long sizeBytes = Objects.requireNonNullElse(size, sourceBytes);
+        if (sizeBytes < sourceBytes) {
+            throw new IOException("%s has %d bytes, which is more than SIZE; pass a larger SIZE, or none"
+                    .formatted(source.fullName(), sourceBytes));
+        }
         if (new Copies(view, HostCalls.reports(host, view, origin, origin::involves)).isLost(source)) {
             throw new IOException(
                     "every copy of %s is lost or damaged; choose another snapshot, or see `lockstep volume status %s`"
@@ -85,6 +91,7 @@ public record CloneCommands(LocalHost host, VolumeCreation creation, LocalClones
                 count.orElse(null),
                 (edit, latest, volume) -> Clone.begin(latest, volume, source, edit),
                 null,
+                origin.keyId(),
                 clones.dataBytes(source),
                 Objects.requireNonNullElse(
                         driveClass, VolumeSettings.of(view.catalog(), origin).driveClass()));

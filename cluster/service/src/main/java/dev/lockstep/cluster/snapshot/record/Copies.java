@@ -292,7 +292,10 @@ public record Copies(ClusterView view, Map<String, HostReport> reports) {
                 snapshot.name(),
                 snapshot.id(),
                 snapshot.time().truncatedTo(ChronoUnit.SECONDS).toString(),
-                snapshot.sizeBytes(),
+                snapshot.sizeBytes()
+                        - index().volumeOf(snapshot)
+                                .map(VolumeRecord::headerBytes)
+                                .orElse(0L),
                 used.values().stream().mapToLong(it -> it).max().orElse(0),
                 used.size(),
                 index().volumeOf(snapshot).map(VolumeRecord::replicas).orElse(0),

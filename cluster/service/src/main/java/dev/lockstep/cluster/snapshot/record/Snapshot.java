@@ -3,6 +3,7 @@ package dev.lockstep.cluster.snapshot.record;
 import dev.lockstep.cluster.advice.Action;
 import dev.lockstep.cluster.advice.Advice;
 import dev.lockstep.cluster.catalog.Names;
+import dev.lockstep.cluster.catalog.VolumeRecord;
 import java.time.Instant;
 import java.util.List;
 import java.util.Locale;
@@ -14,7 +15,7 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @param id random; the snapshots of a group, which were taken at one instant, share it
 /// @param volume the volume's name
-/// @param sizeBytes the size that the volume had
+/// @param sizeBytes the size that the volume's replicas had
 /// @param timeMs when it was taken, since the epoch
 /// @param sequence orders a volume's snapshots from old to new, whatever the hosts' clocks show
 /// @param quiesced whether the guest's file systems were frozen
@@ -87,6 +88,12 @@ public record Snapshot(
     /// Returns `VOLUME@NAME`, which is also the name of its export.
     public String fullName() {
         return volume + "@" + name;
+    }
+
+    /// Returns it with the size that clients see.
+    public Snapshot withoutHeader(VolumeRecord owning) {
+        long bytes = sizeBytes - owning.headerBytes();
+        return new Snapshot(id, name, volume, volumeId, bytes, timeMs, sequence, owner, quiesced, guest);
     }
 
     public Instant time() {

@@ -2,6 +2,7 @@ package dev.lockstep.cluster.volume.replica;
 
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.keys.VolumeKeys;
 import dev.lockstep.cluster.volume.DeletionRule;
 import java.util.SequencedMap;
 import java.util.function.Consumer;
@@ -14,6 +15,7 @@ public record ReplicaHooks(
         ReplicaOverlays overlays,
         DeletionRule.Objector objector,
         SnapshotNames snapshots,
+        VolumeKeys keys,
         Consumer<String> beforeRoute) {
     /// Names the snapshots, of which a replica has only the IDs.
     public interface SnapshotNames {

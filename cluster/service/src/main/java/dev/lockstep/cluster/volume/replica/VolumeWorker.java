@@ -227,6 +227,9 @@ public final class VolumeWorker {
             if (attachedMembers.isEmpty()) {
                 // Without members or a replica, the volume cannot find its primary.
                 host.nodes().attach(name, identity, List.of());
+                hooks.keys()
+                        .layer(volume)
+                        .ifPresent(it -> host.nodes().served(name).orElseThrow().setLayer(it));
                 hooks.beforeRoute().accept(name);
             }
             host.nodes().attach(name, identity, members);

@@ -5,6 +5,7 @@ import dev.lockstep.cluster.access.HostKeys;
 import dev.lockstep.cluster.access.JoinToken;
 import dev.lockstep.cluster.access.KeyFiles;
 import dev.lockstep.cluster.access.KeyRing;
+import dev.lockstep.cluster.access.VolumeKey;
 import dev.lockstep.cluster.call.Connection;
 import dev.lockstep.cluster.etcd.EtcdMember;
 import dev.lockstep.cluster.host.HostConfig;
@@ -198,6 +199,11 @@ public final class SimulatedKeys {
 
     /// Replaces the helper that runs as root.
     private final class Installer implements HostKeys.Installer {
+        @Override
+        public void install(VolumeKey key) {
+            throw new UnsupportedOperationException("the simulation does not model encryption");
+        }
+
         private final String host;
 
         Installer(String host) {

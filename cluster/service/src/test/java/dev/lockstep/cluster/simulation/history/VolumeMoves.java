@@ -73,7 +73,7 @@ record VolumeMoves(Operator operator, Ledger ledger) {
         ledger.expect(name, Contents.zeroes());
         VolumeStatus created = operator.call(
                 VolumeCalls.CREATE,
-                new VolumeCalls.Create(name, Operator.VOLUME_BYTES, (long) replicas, false, null, null, null));
+                new VolumeCalls.Create(name, Operator.VOLUME_BYTES, (long) replicas, false, null, null, null, null));
         expect(name, "the volume exists", it -> it.id().equals(created.id()) && it.replicas() == replicas);
     }
 

@@ -51,7 +51,7 @@ class CatalogMigrationTest {
                 assertTrue(store.await(it -> it.catalog().format() > 1, Duration.ofMinutes(1)));
                 Catalog raised =
                         seen.stream().filter(it -> it.format() > 1).findFirst().orElseGet(store.view()::catalog);
-                assertEquals(HostVersion.CURRENT.format(), raised.format());
+                assertEquals(HostVersion.OLDEST_FORMAT, raised.format());
                 assertEquals(Json.parse(bound), Json.parse(raised.get(SCHEDULE).orElseThrow()));
                 JsonNode state = Json.parse(raised.get(STATE).orElseThrow());
                 assertEquals(
