@@ -236,6 +236,17 @@ class NamedQuorumTest {
     }
 
     @Test
+    void other_commands_reach_the_server_through_any_host() throws IOException {
+        quorum.createOn(2);
+        quorum.start(2, 1);
+        quorum.write(2, 0, 1);
+        quorum.runner.expect(0, child(2), "ctl --config @2/q.quorum query-quorum");
+        quorum.runner.expect(0, "", "backup run --config @2/q.quorum --repo @repository");
+        quorum.run(1, 1, "Run the command on 127.0.0.2", "add 127.0.0.2:@2/more.raw");
+        quorum.run(2, 0, "2 of 3", "add @2/more.raw");
+    }
+
+    @Test
     void a_minority_cannot_take_over() throws IOException {
         quorum.createOn(3);
         quorum.start(3, 2, 1);

@@ -152,7 +152,10 @@ final class ChildExports implements Exports {
                 sessions.put(opened, this);
                 return new Found(opened);
             } catch (IOException e) {
-                return new Refused("%s: %s".formatted(host, FileErrors.describe(e)));
+                String remedy = layout.get().members().joining().contains(child)
+                        ? ". Run the command on %s, where it creates the image for the service".formatted(host)
+                        : "";
+                return new Refused("%s: %s%s".formatted(host, FileErrors.describe(e), remedy));
             }
         }
 

@@ -52,6 +52,7 @@ public final class OpenQuorum implements Closeable {
     OpenQuorum(HostOptions options, Layout.Members members, @Nullable Child preferred) throws IOException {
         this.options = options;
         try {
+            daemon.scheduleScrubs(options.scrubs());
             Options tree = tree(
                             members.children().stream().map(options::sourceOf).toList(), members.threshold())
                     .with("node-name", options.name())
