@@ -120,7 +120,9 @@ final class HostStatus {
     private static boolean isConfiguration(Path file) {
         String extension = extension(file);
         boolean isKnown = extension.matches("conf|backup") || Service.COMMANDS.containsKey(extension);
-        return isKnown && !file.getFileName().toString().startsWith(".");
+        // The state file of a quorum's child has the same extension.
+        boolean isState = extension.equals("quorum") && Files.isRegularFile(file.resolveSibling(stem(file)));
+        return isKnown && !isState && !file.getFileName().toString().startsWith(".");
     }
 
     private List<Report> mounts() throws IOException, InterruptedException {
