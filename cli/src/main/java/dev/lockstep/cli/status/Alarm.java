@@ -69,6 +69,10 @@ record Alarm(Map<String, Issue> issues) {
         boolean isOpen() {
             return !announced.isEmpty();
         }
+
+        boolean hasRecovered() {
+            return isOpen() && absences >= CONFIRM_ROUNDS << (2 * Math.min(recoveries, RELAPSES_MAX));
+        }
     }
 
     Alarm() {
@@ -83,8 +87,11 @@ record Alarm(Map<String, Issue> issues) {
                 .collect(Collectors.toSet());
         issues.values().stream().filter(it -> !unexamined.contains(it.source)).forEach(it -> it.absences++);
         List<Change> changes = announce(reports, now);
+        boolean hasRecovery = issues.values().stream().anyMatch(Issue::hasRecovered);
         for (Issue issue : issues.values()) {
-            if (issue.isOpen() && issue.absences >= CONFIRM_ROUNDS << (2 * Math.min(issue.recoveries, RELAPSES_MAX))) {
+            // Recoveries that are close together share a message, unless the problem has returned before.
+            boolean isGone = issue.isOpen() && issue.absences > 0 && issue.recoveries == 0;
+            if (issue.hasRecovered() || (hasRecovery && isGone)) {
                 issue.announced.clear();
                 issue.sightings = 0;
                 issue.recoveries++;

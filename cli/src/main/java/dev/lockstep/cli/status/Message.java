@@ -49,7 +49,7 @@ record Message(String event, String host, String subject, String body) {
     static String line(Change change) {
         String format = switch (change.event()) {
             case PROBLEM, TEST -> "%s: %s";
-            case RECOVERY -> "%s: resolved: %s";
+            case RECOVERY -> "%s: resolved. It was: %s";
             case REMINDER -> "%s: not resolved yet: %s";
         };
         return format.formatted(change.title(), change.message());

@@ -92,7 +92,7 @@ class NotifierTest {
         pass(10, quorum("a.raw failed", "b.raw offline"));
         pass(10, HEALTHY);
         assertEvents("problem", "problem", "problem", "recovery");
-        assertTrue(mails.getLast().body().matches("(?s).*resolved: a.raw failed.*resolved: b.raw offline.*"));
+        assertTrue(mails.getLast().body().matches("(?s).*resolved. It was: a.raw failed.*resolved. It was: b.raw offline.*"));
     }
 
     @Test
@@ -101,6 +101,9 @@ class NotifierTest {
         pass(20, DEGRADED, Report.unexamined("vm1.conf", "vm1", "pair", Health.DOWN, "", "it does not run"));
         assertEvents("problem");
         assertEquals("Lockstep problem on alpha: quorum db, pair vm1", mails.getFirst().subject());
+        pass(2, DEGRADED);
+        pass(20, HEALTHY);
+        assertEvents("problem", "recovery");
     }
 
     @Test
@@ -148,7 +151,7 @@ class NotifierTest {
         isMailBroken = false;
         pass(HOUR, HEALTHY);
         assertEvents("problem");
-        assertTrue(mails.getFirst().body().matches("(?s).*db: a.raw failed.*db: resolved: a.raw failed.*"));
+        assertTrue(mails.getFirst().body().matches("(?s).*db: a.raw failed.*db: resolved. It was: a.raw failed.*"));
         assertEquals(2, others.size());
     }
 

@@ -124,7 +124,6 @@ class HostAlarmIT {
                     "mount /srv/db: it could not be mounted")) {
                 assertTrue(broken.contains(problem), broken);
             }
-            System.out.println(healthy + "\n" + broken);
 
             // An upgrade restarts the monitor, which then uses no older release.
             host.run("echo 'interval = 0.5' >/etc/lockstep/monitor.options; dpkg -i dist/lockstep_*.deb");
@@ -132,9 +131,8 @@ class HostAlarmIT {
             host.run("""
                 journalctl -u lockstep-monitor | grep 'hub hub: it does not run'
                 grep -F "$(</usr/lib/lockstep/release)/" /proc/$(systemctl show -P MainPID lockstep-monitor)/cmdline
-                systemctl start lockstep@hub""");
-            host.eventually("grep 'agent vm2: resolved' /var/mail/root");
-            System.out.println(host.run("cat /var/mail/root; ps -o rss,time,etime -p $(systemctl show -P MainPID lockstep-monitor); journalctl -u lockstep-monitor -u lockstep@pair"));
+                systemctl start lockstep@{hub,peer}""");
+            host.eventually("grep 'agent vm2: resolved' /var/mail/root; grep 'resolved.*degraded\\|resolved.*syncing' /var/mail/root");
             host.run("""
                 systemctl disable --now lockstep-monitor; dpkg -i dist/lockstep_*.deb
                 if systemctl is-active lockstep-monitor; then false; fi
