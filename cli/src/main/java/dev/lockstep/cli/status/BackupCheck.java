@@ -29,7 +29,7 @@ record BackupCheck(Path file, Unit.Manager systemd, Instant now) {
         EnvironmentFile settings = EnvironmentFile.read(file);
         String repository = settings.get("REPO");
         if (repository.isEmpty()) {
-            throw new IOException("%s does not set REPO".formatted(file));
+            throw new IOException("%s does not set REPO; add it, or move the file away".formatted(file));
         }
         Optional<Unit> timer = systemd.find("lockstep-backup@%s.timer".formatted(name));
         Optional<Unit> service = systemd.find("lockstep-backup@%s.service".formatted(name));

@@ -3,7 +3,6 @@ package dev.lockstep.cli.status;
 import dev.lockstep.cli.common.Failure;
 import dev.lockstep.cli.common.ServerConfig;
 import dev.lockstep.cli.status.Report.Health;
-import dev.lockstep.cli.status.Report.Problem;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -27,15 +26,17 @@ final class HostStatus {
     /// For all checks together. A server's own health check may take five seconds.
     static final Duration TIMEOUT = Duration.ofSeconds(10);
 
-    private static final Path MOUNTS = Path.of("mounts");
+    
 
     private final Path directory;
     private final Unit.Manager systemd;
+    private final Callable<List<Report>> mounts;
 
     /// The latest check of each file. One that hangs, as on NFS, is awaited again instead of being repeated.
     private final Map<Path, Future<List<Report>>> checks = new HashMap<>();
 
-    HostStatus(Path directory, Unit.Manager systemd) {
+    HostStatus(Path directory, Unit.Manager systemd, Callable<List<Report>> mounts) {
+        this.mounts = mounts;
         this.directory = directory.toAbsolutePath().normalize();
         this.systemd = systemd;
     }
@@ -45,7 +46,8 @@ final class HostStatus {
         Path directory = ServerConfig.directory();
         boolean hasUnits =
                 directory.equals(ServerConfig.SYSTEM_DIRECTORY) && Files.isDirectory(Path.of("/run/systemd/system"));
-        return new HostStatus(directory, hasUnits ? Unit::show : Unit.Manager.NONE);
+        Unit.Manager systemd = hasUnits ? Unit::show : Unit.Manager.NONE;
+        return new HostStatus(directory, systemd, new MountCheck(systemd)::reports);
     }
 
     /// Returns the reports, in the order of the files' names.
@@ -57,7 +59,7 @@ final class HostStatus {
         for (Path file : configured()) {
             started.put(file, start(file, () -> List.of(check(file))));
         }
-        started.put(MOUNTS, start(MOUNTS, this::mounts));
+        started.put(MountCheck.SOURCE, start(MountCheck.SOURCE, mounts));
         long deadline = System.nanoTime() + TIMEOUT.toNanos();
         List<Report> reports = new ArrayList<>();
         for (Map.Entry<Path, Future<List<Report>>> check : started.entrySet()) {
@@ -69,7 +71,7 @@ final class HostStatus {
             } catch (ExecutionException e) {
                 Throwable cause = e.getCause() == null ? e : e.getCause();
                 String message = cause instanceof IOException failure ? Failure.sentence(failure) : cause.getMessage();
-                reports.add(unknown(file, "it cannot be checked: %s; correct %s, or run this as root".formatted(message, file)));
+                reports.add(unknown(file, "it cannot be checked: " + message));
             }
         }
         return reports;
@@ -109,6 +111,8 @@ final class HostStatus {
         try (Stream<Path> all = Files.list(directory)) {
             all.filter(HostStatus::isConfiguration).sorted().forEach(files::add);
         }
+        List<Path> quorums = ServerConfig.quorumFiles(directory);
+        files.removeIf(file -> extension(file).equals("quorum") && !quorums.contains(file));
         for (Path file : List.copyOf(files)) {
             if (extension(file).equals("conf") && Files.isRegularFile(file)) {
                 files.removeAll(Service.namedFiles(file));
@@ -120,20 +124,7 @@ final class HostStatus {
     private static boolean isConfiguration(Path file) {
         String extension = extension(file);
         boolean isKnown = extension.matches("conf|backup") || Service.COMMANDS.containsKey(extension);
-        // The state file of a quorum's child has the same extension.
-        boolean isState = extension.equals("quorum") && Files.isRegularFile(file.resolveSibling(stem(file)));
-        return isKnown && !isState && !file.getFileName().toString().startsWith(".");
-    }
-
-    private List<Report> mounts() throws IOException, InterruptedException {
-        List<Report> reports = new ArrayList<>();
-        for (Unit unit : systemd.show("--state=failed", "*.mount")) {
-            if (unit.get("Type").equals("lockstep")) {
-                Problem problem = new Problem("mount", "failed", "it could not be mounted; " + unit.remedy());
-                reports.add(Report.examined(unit.get("Id"), unit.get("Where"), "mount", "failed", List.of(problem)));
-            }
-        }
-        return reports;
+        return isKnown && !file.getFileName().toString().startsWith(".");
     }
 
     static String stem(Path file) {

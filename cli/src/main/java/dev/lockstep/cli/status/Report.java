@@ -6,7 +6,7 @@ import java.util.Set;
 
 /// The result of checking one thing that is configured on this host.
 ///
-/// @param source what configures it: a file, or a mount point. No two reports have the same one
+/// @param source the file that configures it, or `mounts`
 /// @param kind such as `quorum` or `backup`
 /// @param state a few words for a table
 record Report(String source, String name, String kind, Health health, String state, List<Problem> problems) {
@@ -26,7 +26,7 @@ record Report(String source, String name, String kind, Health health, String sta
 
     /// Something that needs attention.
     ///
-    /// @param subject the part that it concerns, such as a child of a quorum; unique in its report
+    /// @param subject the part that it concerns, such as a child of a quorum; unique within its source
     /// @param conditions what is wrong, without figures. A further failure adds one, and progress does not
     /// @param message the cause and the remedy, on one line
     record Problem(String subject, Set<String> conditions, String message) {

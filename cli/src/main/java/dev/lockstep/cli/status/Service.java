@@ -47,7 +47,7 @@ record Service(Path file, List<String> command, ServerConfig config) {
                 ? EnvironmentFile.read(file).words("COMMAND")
                 : List.of(verb, OptionFile.OPTION, file.toString());
         if (command.isEmpty()) {
-            throw new IOException("%s does not set COMMAND".formatted(file));
+            throw new IOException("%s does not set COMMAND; add it, or move the file away".formatted(file));
         }
         return new Service(file, command, ServerConfig.ofCommand(file, command, WORKING_DIRECTORY));
     }

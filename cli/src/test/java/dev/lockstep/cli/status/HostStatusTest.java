@@ -57,7 +57,7 @@ class HostStatusTest {
         units.put("lockstep@failed.service", Map.of("ActiveState", "activating", "Result", "signal", "Job", "7", "NRestarts", "2"));
         units.put("lockstep@node.service", Map.of("ActiveState", "inactive"));
         units.put("lockstep@slow.service", Map.of("ActiveState", "activating", "Job", "8"));
-        List<Report> reports = new HostStatus(directory, this::show).check();
+        List<Report> reports = new HostStatus(directory, this::show, List::of).check();
         assertEquals(
                 List.of(
                         "quorum blind ATTENTION running, without a monitor",
