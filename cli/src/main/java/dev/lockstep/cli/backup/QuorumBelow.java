@@ -1,5 +1,6 @@
 package dev.lockstep.cli.backup;
 
+import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.util.Map;
 import java.util.Set;
@@ -12,7 +13,7 @@ import tools.jackson.databind.JsonNode;
 /// @param isDisk whether the disk is the whole quorum, without a format, so that the quorum's bitmaps describe it
 record QuorumBelow(String node, String uuid, boolean isDisk) {
     /// The drivers that leave each byte at its offset, unless their size differs from their file's.
-    private static final Set<String> TRANSPARENT = Set.of("raw", "throttle");
+    private static final Set<String> TRANSPARENT = Set.of("raw", "probed", "write-through", "throttle");
 
     /// Returns the quorum of a node, or null if it has none.
     ///
@@ -32,9 +33,8 @@ record QuorumBelow(String node, String uuid, boolean isDisk) {
                     return new QuorumBelow(node, quorum.path("uuid").asString(), isDisk && isWhole);
                 }
             }
-            // The server does not list the filter of a probed raw image.
-            isDisk &= !nodes.containsKey(node)
-                    || TRANSPARENT.contains(nodes.get(node).path("drv").asString());
+            isDisk &= TRANSPARENT.contains(
+                    nodes.getOrDefault(node, Json.object()).path("drv").asString());
         }
         return null;
     }

@@ -60,7 +60,7 @@ final class RunCommand extends RepositoryCommand.WithKey {
     @Option(
             names = "--skip-secondary",
             description =
-                    "On the secondary of a pair, do nothing and exit with status 0, so that both hosts can have the same timer. A --volume is backed up from any host.")
+                    "On the secondary of a pair, or a host that does not serve its quorum, do nothing and exit with status 0, so that all hosts can have the same timer. A --volume is backed up from any host.")
     private boolean skipSecondary;
 
     @Option(
@@ -119,14 +119,17 @@ final class RunCommand extends RepositoryCommand.WithKey {
     @Override
     void execute() throws IOException, InterruptedException {
         Address source = monitor.volumePrimary();
+        boolean skipsOtherHosts =
+                skipSecondary && !spec.commandLine().getParseResult().hasMatchedOption("--volume");
+        if (skipsOtherHosts && !source.equals(monitor.address())) {
+            System.out.println("skipped: another host serves the quorum");
+            return;
+        }
         BackupRun.Request request = request(source);
         try (Server server = new QmpConnection(
                 source, (address, listener) -> monitor.connect(address, MonitorOption.CONNECT_TIMEOUT, listener))) {
             JsonNode pair = BackupRun.pairStatus(server);
-            if (skipSecondary
-                    && !spec.commandLine().getParseResult().hasMatchedOption("--volume")
-                    && pair != null
-                    && pair.path("role").asString().equals("secondary")) {
+            if (skipsOtherHosts && pair != null && pair.path("role").asString().equals("secondary")) {
                 System.out.println("skipped: this node is the secondary");
                 return;
             }

@@ -45,7 +45,8 @@ class QuorumBackupIT extends QuorumServers {
         lost.kill9();
 
         assertEquals(0, export.terminate());
-        Lockstep _ = serve("two", "quorum:2/3:%s:%s:%s".formatted(uri("a"), second, uri("c")));
+        // Without a format, the export is a raw node above the quorum.
+        Lockstep _ = serve(Releases.TESTED, "two", "quorum:2/3:%s:%s:%s".formatted(uri("a"), second, uri("c")));
         write("two", 4 * WRITE_BYTES);
         assertBacksUp("two", "incremental");
     }
