@@ -1,7 +1,5 @@
 package dev.lockstep.control;
 
-import dev.lockstep.block.quorum.QuorumDevice;
-import dev.lockstep.scrub.ScrubSettings;
 import dev.lockstep.block.Attempts;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.Closer;
@@ -13,6 +11,7 @@ import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.block.open.QuorumOpener;
 import dev.lockstep.block.open.Registry;
+import dev.lockstep.block.quorum.QuorumDevice;
 import dev.lockstep.control.bitmap.BitmapActions;
 import dev.lockstep.control.blockjob.BlockdevAmend;
 import dev.lockstep.control.blockjob.BlockdevCreate;
@@ -54,6 +53,7 @@ import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.client.NbdOpener;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpServer;
+import dev.lockstep.scrub.ScrubSettings;
 import java.io.Closeable;
 import java.io.Flushable;
 import java.io.IOException;

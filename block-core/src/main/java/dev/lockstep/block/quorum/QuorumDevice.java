@@ -1,7 +1,5 @@
 package dev.lockstep.block.quorum;
 
-import dev.lockstep.scrub.ScrubStatus;
-import dev.lockstep.scrub.ScrubSettings;
 import dev.lockstep.block.AbandonableCalls;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
@@ -33,6 +31,8 @@ import dev.lockstep.block.quorum.vote.FaultListener;
 import dev.lockstep.block.quorum.vote.Ledger;
 import dev.lockstep.block.quorum.vote.ServerState;
 import dev.lockstep.block.quorum.vote.Voter;
+import dev.lockstep.scrub.ScrubSettings;
+import dev.lockstep.scrub.ScrubStatus;
 import java.nio.ByteBuffer;
 import java.nio.file.Path;
 import java.time.Duration;

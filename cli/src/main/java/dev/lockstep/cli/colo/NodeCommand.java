@@ -1,7 +1,7 @@
 package dev.lockstep.cli.colo;
 
-import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cli.common.Converters;
+import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.colo.node.NodeOptions;
 import dev.lockstep.colo.node.ReplicaNode;
 import java.io.IOException;

@@ -1,8 +1,7 @@
 package dev.lockstep.cli.colo;
 
-import java.util.Optional;
-import dev.lockstep.cli.common.ScrubText;
 import dev.lockstep.cli.common.MonitorOption;
+import dev.lockstep.cli.common.ScrubText;
 import dev.lockstep.cli.common.ServerConfig;
 import dev.lockstep.colo.machine.State;
 import dev.lockstep.qmp.Json;
@@ -10,6 +9,7 @@ import java.io.IOException;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
+import java.util.Optional;
 import java.util.concurrent.Callable;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Mixin;

@@ -1,10 +1,9 @@
 package dev.lockstep.cli.daemon;
 
-import dev.lockstep.scrub.ScrubSettings;
-import dev.lockstep.cli.common.ScrubOptions;
 import dev.lockstep.block.Urls;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.cli.common.CalledAs;
+import dev.lockstep.cli.common.ScrubOptions;
 import dev.lockstep.cli.server.Detached;
 import dev.lockstep.cli.server.EarlyEnd;
 import dev.lockstep.cli.server.MetricsOption;
@@ -21,6 +20,7 @@ import dev.lockstep.image.switches.ImagePlace;
 import dev.lockstep.image.switches.SwitchStore;
 import dev.lockstep.qmp.QmpServer;
 import dev.lockstep.repagent.agent.Agent;
+import dev.lockstep.scrub.ScrubSettings;
 import java.io.Closeable;
 import java.io.IOException;
 import java.nio.file.Path;

@@ -1,6 +1,7 @@
 package dev.lockstep.cli.quorum;
 
 import dev.lockstep.cli.common.AnswerTable;
+import dev.lockstep.cli.common.ScrubText;
 import dev.lockstep.qmp.Json;
 import java.util.ArrayList;
 import java.util.List;
@@ -35,6 +36,7 @@ final class QuorumText {
         if (quorum.path("encrypted").asBoolean()) {
             notes.add("Encryption: LUKS");
         }
+        ScrubText.of(quorum.path("scrub"), quorum.path("size").asLong()).ifPresent(it -> notes.add("Scrub: " + it));
         notes.add("State files: " + quorum.path("state-files").size());
         String node = quorum.path("node-name").asString();
         long added = quorum.path("children")

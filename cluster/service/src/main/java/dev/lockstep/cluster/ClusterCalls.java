@@ -7,11 +7,11 @@ import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.ClusterSettings;
 import dev.lockstep.cluster.catalog.RebalanceSettings;
 import dev.lockstep.cluster.catalog.RebuildSettings;
-import dev.lockstep.scrub.ScrubSettings;
 import dev.lockstep.cluster.etcd.EtcdMember;
 import dev.lockstep.cluster.event.EventList;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command.Nothing;
+import dev.lockstep.scrub.ScrubSettings;
 import java.util.SortedMap;
 import org.jspecify.annotations.Nullable;
 

@@ -1,6 +1,5 @@
 package dev.lockstep.colo;
 
-import dev.lockstep.scrub.ScrubStatus;
 import dev.lockstep.block.checksum.Integrity;
 import dev.lockstep.colo.machine.BufferUse;
 import dev.lockstep.colo.machine.DiskState;
@@ -10,6 +9,7 @@ import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.Settings;
 import dev.lockstep.colo.machine.State;
 import dev.lockstep.qmp.Json;
+import dev.lockstep.scrub.ScrubStatus;
 import java.time.Duration;
 import java.util.List;
 import java.util.Locale;

@@ -1,8 +1,8 @@
 package dev.lockstep.block.quorum.state;
 
-import dev.lockstep.scrub.ScrubRecord;
 import dev.lockstep.block.RangeSet;
 import dev.lockstep.block.file.FileVersion;
+import dev.lockstep.scrub.ScrubRecord;
 import java.io.DataInputStream;
 import java.io.DataOutputStream;
 import java.io.IOException;

@@ -1,6 +1,5 @@
 package dev.lockstep.block.quorum.vote;
 
-import dev.lockstep.scrub.ScrubRecord;
 import dev.lockstep.block.RangeSet;
 import dev.lockstep.block.RangeSet.Run;
 import dev.lockstep.block.intent.WriteIntentFile;
@@ -8,6 +7,7 @@ import dev.lockstep.block.quorum.state.ChildImage;
 import dev.lockstep.block.quorum.state.RegionSet;
 import dev.lockstep.block.quorum.state.Roster;
 import dev.lockstep.block.quorum.state.StateRecord;
+import dev.lockstep.scrub.ScrubRecord;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.Collections;

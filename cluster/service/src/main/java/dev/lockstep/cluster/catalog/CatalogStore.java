@@ -1,6 +1,5 @@
 package dev.lockstep.cluster.catalog;
 
-import dev.lockstep.scrub.ScrubRecord;
 import dev.lockstep.cluster.advice.Action;
 import dev.lockstep.cluster.advice.Advice;
 import dev.lockstep.cluster.advice.Note;
@@ -13,6 +12,7 @@ import dev.lockstep.qmp.Json;
 import dev.lockstep.runtime.Deadline;
 import dev.lockstep.runtime.Notifier;
 import dev.lockstep.runtime.Task;
+import dev.lockstep.scrub.ScrubRecord;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.Collections;

@@ -1,8 +1,8 @@
 package dev.lockstep.cluster.catalog;
 
-import dev.lockstep.scrub.ScrubRecord;
 import dev.lockstep.cluster.advice.Note;
 import dev.lockstep.colo.machine.Membership;
+import dev.lockstep.scrub.ScrubRecord;
 import java.io.IOException;
 import java.util.Comparator;
 import java.util.Map;

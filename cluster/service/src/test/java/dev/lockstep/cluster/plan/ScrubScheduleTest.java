@@ -4,14 +4,14 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import dev.lockstep.scrub.ScrubSchedule;
 import dev.lockstep.cluster.catalog.Catalog;
-import dev.lockstep.scrub.ScrubRecord;
-import dev.lockstep.scrub.ScrubRecord.Pass;
-import dev.lockstep.scrub.ScrubSettings;
 import dev.lockstep.cluster.pool.RepairRecord;
 import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.Membership;
+import dev.lockstep.scrub.ScrubRecord;
+import dev.lockstep.scrub.ScrubRecord.Pass;
+import dev.lockstep.scrub.ScrubSchedule;
+import dev.lockstep.scrub.ScrubSettings;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;

@@ -2,8 +2,6 @@ package dev.lockstep.colo.node;
 
 import static dev.lockstep.colo.node.NodeOptionRules.required;
 
-import dev.lockstep.scrub.ScrubSettings;
-import dev.lockstep.colo.primary.PairScrub;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.encryption.EncryptionKey;
 import dev.lockstep.block.graph.Gate;
@@ -26,10 +24,12 @@ import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.Settings;
 import dev.lockstep.colo.machine.SyncMode;
 import dev.lockstep.colo.machine.Timing;
+import dev.lockstep.colo.primary.PairScrub;
 import dev.lockstep.colo.protocol.KeyTag;
 import dev.lockstep.colo.secondary.SecondaryExecutor;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.scrub.ScrubSettings;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.EnumMap;

@@ -1,8 +1,5 @@
 package dev.lockstep.colo.node;
 
-import java.util.stream.Stream;
-import java.util.Comparator;
-import dev.lockstep.scrub.ScrubStatus;
 import dev.lockstep.block.Urls;
 import dev.lockstep.block.checksum.Integrity;
 import dev.lockstep.colo.SecondaryOptions.Buffers;
@@ -20,11 +17,14 @@ import dev.lockstep.colo.secondary.CheckpointBuffers;
 import dev.lockstep.colo.volume.Volume;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.scrub.ScrubStatus;
 import java.time.Instant;
+import java.util.Comparator;
 import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.TimeUnit;
 import java.util.stream.IntStream;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// Assembles the [Status] of a node. It never waits for I/O or for the peer.

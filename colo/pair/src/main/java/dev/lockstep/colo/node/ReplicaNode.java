@@ -1,6 +1,5 @@
 package dev.lockstep.colo.node;
 
-import dev.lockstep.colo.primary.PairScrub;
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.Shutdown;
 import dev.lockstep.block.checksum.Integrity;
@@ -21,6 +20,7 @@ import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Order;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.State;
+import dev.lockstep.colo.primary.PairScrub;
 import dev.lockstep.colo.primary.PrimaryExecutor;
 import dev.lockstep.colo.primary.VerifyRequest;
 import dev.lockstep.colo.primary.VerifyStep;

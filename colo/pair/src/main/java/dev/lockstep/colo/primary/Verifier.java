@@ -1,6 +1,5 @@
 package dev.lockstep.colo.primary;
 
-import dev.lockstep.scrub.ScrubRecord.Pass;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.checksum.BlockVerdict.Voters;
 import dev.lockstep.block.graph.Gate;
@@ -11,11 +10,9 @@ import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.replication.PairDevice;
 import dev.lockstep.colo.tracking.AttachedPeer;
-import dev.lockstep.runtime.Loop;
-import java.time.Duration;
+import dev.lockstep.scrub.ScrubRecord.Pass;
 import java.time.Instant;
 import java.util.ArrayList;
-import java.util.Collections;
 import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.Semaphore;

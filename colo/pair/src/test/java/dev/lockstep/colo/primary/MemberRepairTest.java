@@ -19,7 +19,6 @@ import dev.lockstep.colo.replication.Members;
 import dev.lockstep.colo.replication.Peers;
 import java.io.IOException;
 import java.nio.file.Path;
-import java.time.Duration;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Optional;

@@ -4,7 +4,6 @@ import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Links;
 import dev.lockstep.cluster.catalog.RebuildSettings;
-import dev.lockstep.scrub.ScrubSettings;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.cluster.host.HostCalls;

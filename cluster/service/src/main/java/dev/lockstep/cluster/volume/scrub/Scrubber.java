@@ -1,13 +1,10 @@
 package dev.lockstep.cluster.volume.scrub;
 
-import dev.lockstep.cluster.plan.ScrubPriority;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.ReplicaDrive;
-import dev.lockstep.scrub.ScrubRecord;
-import dev.lockstep.scrub.ScrubSettings;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.host.LocalHost;
-import dev.lockstep.scrub.ScrubSchedule;
+import dev.lockstep.cluster.plan.ScrubPriority;
 import dev.lockstep.cluster.pool.RepairRecord;
 import dev.lockstep.colo.Side;
 import dev.lockstep.colo.Status;
@@ -19,6 +16,9 @@ import dev.lockstep.colo.primary.VerifyStep;
 import dev.lockstep.runtime.Deadline;
 import dev.lockstep.runtime.Loop;
 import dev.lockstep.runtime.Time;
+import dev.lockstep.scrub.ScrubRecord;
+import dev.lockstep.scrub.ScrubSchedule;
+import dev.lockstep.scrub.ScrubSettings;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.Collection;

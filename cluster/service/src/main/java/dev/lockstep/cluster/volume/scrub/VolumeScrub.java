@@ -1,7 +1,5 @@
 package dev.lockstep.cluster.volume.scrub;
 
-import dev.lockstep.scrub.ScrubRecord;
-import dev.lockstep.scrub.ScrubRecord.Pass;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.event.ClusterEvent;
 import dev.lockstep.cluster.host.LocalHost;
@@ -15,6 +13,8 @@ import dev.lockstep.colo.primary.VerifyStep;
 import dev.lockstep.runtime.Backoff;
 import dev.lockstep.runtime.Deadline;
 import dev.lockstep.runtime.Time;
+import dev.lockstep.scrub.ScrubRecord;
+import dev.lockstep.scrub.ScrubRecord.Pass;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.List;
