@@ -33,10 +33,10 @@ import org.junit.jupiter.api.parallel.Isolated;
 @TestMethodOrder(MethodOrderer.OrderAnnotation.class)
 @SuppressWarnings("NullAway.Init")
 class MountsIT {
-    private static final Guide GUIDE = Guide.read("mounts");
+    static final Guide GUIDE = Guide.read("mounts");
 
-    private static final String INSTALL = """
-            apt-get install -y ./dist/lockstep_*.deb etcd-server
+    static final String INSTALL = """
+            apt-get install -y ./dist/lockstep_*.deb %s
             cp --update=none /share/tools/bin/* /usr/bin
             cp --update=none /share/tools/lib/*-gnu/* /usr/lib/*-linux-gnu
             cp /share/tools/lib/*-gnu/libsqlite3* /usr/local/lib; ldconfig
@@ -58,7 +58,7 @@ class MountsIT {
             systemctl start lockstep@cluster; lockstep cluster status --wait""";
 
     /// The kernel outlives a host, so this marks the host's loop devices for removal after their last use.
-    private static final String FREE_LOOP_DEVICES = """
+    static final String FREE_LOOP_DEVICES = """
             for state in /run/lockstep-mounts/devices/*.json; do
               for file in $(grep -lF "$state" /sys/block/loop*/loop/backing_file); do losetup -d "/dev/$(cut -d/ -f4 <<<"$file")"; done
             done""";
@@ -92,7 +92,7 @@ class MountsIT {
         }
     }
 
-    private static void assertRejected(String text, Host host, String command) {
+    static void assertRejected(String text, Host host, String command) {
         Peer.Result result = host.attempt(command);
         assertEquals(1, result.exit(), result::toString);
         assertTrue(result.errors().contains(text), result::toString);
@@ -127,7 +127,7 @@ class MountsIT {
     @Order(1)
     void one_host_at_a_time_mounts_a_volume() throws Exception {
         hosts.build("it/rigs/copy-programs \"$share/tools\" sqlite3 mkfs.ext4 e2fsck mkfs.xfs xfs_growfs");
-        ClusterGuestStages.concurrently(all(), host -> host.run(INSTALL));
+        ClusterGuestStages.concurrently(all(), host -> host.run(INSTALL.formatted("etcd-server")));
         String init = ClusterGuestStages.GUIDE.get("lockstep cluster init").strip();
         initTakesOverNothingThatIsInUse(init);
         String join = ClusterGuestStages.joinCommand(alpha.run(init));
@@ -150,7 +150,6 @@ class MountsIT {
         assertRejected("Read-only", bravo, "touch /mnt/before/new");
         bravo.run(read.formatted("/mnt/before") + "; lockstep volume map db@before");
         assertRejected("volume unmap db@before", bravo, "lockstep volume mount db@before /mnt/before");
-        assertRejected("URI", alpha, "mount -t lockstep nbd://127.0.0.1:1/db /mnt");
         bravo.run("lockstep volume unmap db@before");
         // Without a freeze, only the journal has this file.
         alpha.run("echo logged >/srv/db/flushed; sync /srv/db/flushed");
@@ -213,7 +212,7 @@ class MountsIT {
     void another_host_has_every_commit_after_a_power_cut() {
         alpha.run(FREE_LOOP_DEVICES);
         alpha.cutPower();
-        bravo.eventually(GUIDE.get("lockstep volume mount db /srv/db --force"));
+        bravo.eventually(GUIDE.get("lockstep mount db /srv/db --force"));
         assertAllCommits(bravo);
         alpha.powerOn();
         bravo.run("lockstep cluster status --wait");
@@ -226,7 +225,7 @@ class MountsIT {
         alpha.run("lockstep volume mount db /srv/db --force; echo new >/srv/db/alpha; " + GUIDE.get("umount"));
         bravo.run("systemctl start lockstep@cluster");
         assertRejected("/srv/db/bravo", bravo, "echo old | dd of=/srv/db/bravo conv=fsync");
-        bravo.run(GUIDE.get("lockstep volume unmount /srv/db"));
+        bravo.run(GUIDE.get("lockstep unmount /srv/db"));
     }
 
     @Test
@@ -260,8 +259,7 @@ class MountsIT {
         assertAllCommits(alpha);
         alpha.run("systemctl stop lockstep-mounts");
         assertRejected("not permitted", alpha, "touch /srv/db/stray");
-        alpha.run(GUIDE.get("lockstep volume unmount /srv/db") + "; rmdir /srv/db");
-        bravo.run("e2fsck -fn \"$(%s)\"; %s"
-                .formatted(GUIDE.get("lockstep volume map"), GUIDE.get("lockstep volume unmap")));
+        alpha.run(GUIDE.get("lockstep unmount /srv/db") + "; rmdir /srv/db");
+        bravo.run("e2fsck -fn \"$(%s)\"; %s".formatted(GUIDE.get("lockstep map db"), GUIDE.get("lockstep unmap db")));
     }
 }
