@@ -58,7 +58,7 @@ class AdvisedCommandsTest {
     private static final Map<String, Set<String>> FOREIGN_OPTIONS = Map.of(
             "FileSystem.java",
             Set.of("--unfreeze"),
-            "InitCommand.java",
+            "ServiceFiles.java",
             Set.of("--now"),
             "InstanceXml.java",
             Set.of("--eject"),

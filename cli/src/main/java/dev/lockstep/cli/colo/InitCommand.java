@@ -385,7 +385,7 @@ final class InitCommand implements Callable<Integer> {
 
     private String startCommand() {
         if (isService()) {
-            return "systemctl enable --now " + unit();
+            return ServiceFiles.enableCommand(unit());
         }
         return vm
                 ? "lockstep vm --config %s -- qemu-system-x86_64 ARGUMENT...".formatted(config())

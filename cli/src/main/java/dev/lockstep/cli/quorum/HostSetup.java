@@ -98,7 +98,7 @@ final class HostSetup implements Closeable {
 
     static String startCommand(ServiceFiles files) {
         return files.isService()
-                ? "systemctl enable --now lockstep@" + files.name()
+                ? ServiceFiles.enableCommand("lockstep@" + files.name())
                 : "lockstep quorum serve --config " + ShellWords.quoted(files.file(ServerConfig.QUORUM_SUFFIX));
     }
 

@@ -157,6 +157,11 @@ public record ServiceFiles(Path directory, String name) {
         return "COMMAND=\"%s --config %s\"\n".formatted(command, ShellWords.quoted(file(suffix)));
     }
 
+    /// Returns the command that starts a unit, also at each boot.
+    public static String enableCommand(String unit) {
+        return "systemctl enable --now " + unit;
+    }
+
     /// Durably creates a private file. Options are private too, because a disk's name or a hook may contain a secret.
     public void create(Path file, String text) throws IOException {
         // In /etc/lockstep the files inherit the service's group.

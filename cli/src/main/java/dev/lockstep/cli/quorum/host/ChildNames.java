@@ -18,8 +18,9 @@ record ChildNames(HostOptions options, Layout layout) {
     private static final Set<String> REPORTS =
             Set.of("quorum-status", "query-quorum", "query-jobs", "query-disk-health");
 
-    /// A command that the quorum advises. Those of this package have the quorum's name already.
-    private static final Pattern ADVICE = Pattern.compile("`lockstep quorum (status|verify|replace|add|remove|resize)");
+    /// A command that the quorum advises, after its backquote. Those of this package have the quorum's name already.
+    private static final Pattern ADVICE =
+            Pattern.compile("(?<=\\x60)lockstep quorum (status|verify|replace|add|remove|resize)");
 
     /// Returns a child's name for the operator, which omits the host if there is only one.
     static String label(Child child, Layout layout) {
