@@ -106,6 +106,7 @@ record HistoryTakeovers(HistoryRig rig, HistoryGuest guest, HistoryOperator oper
             }
             operator.stop();
             Collections.replaceAll(rig.children, replacement.old(), replacement.next());
+            rig.affected = replacement.next();
         }
         operator.start();
     }
