@@ -24,7 +24,7 @@ final class HelpTopics {
     /// In the order of the help. An option belongs to the first section that names it. Others precede all sections.
     static final List<Section> SECTIONS = List.of(
             new Section("vm run", "Guest", "checkpoint-interval network guest-timeout shutdown-timeout run-dir"),
-            new Section(NODES, "Disk", "name disk format state io-timeout"),
+            new Section(NODES, "Disk", "name disk format state key-file io-timeout"),
             new Section(
                     NODES, "Peers", "listen peer peer-monitor secondary secondary-monitor node member min-replicas"),
             new Section(NODES, "Clients", "export vhost-user-blk client-timeout"),

@@ -56,7 +56,7 @@ final class ReplicaOptions {
             paramLabel = "FMT",
             description =
                     "The image format, such as raw or qcow2; once for all disks or once for each. It may differ from"
-                            + " the peer's. Default: raw for *.raw, or else probed. A probed raw image rejects writes that would make it look like"
+                            + " the peer's. Default: raw for *.raw and with --key-file, or else probed. A probed raw image rejects writes that would make it look like"
                             + " another format, so pass -f raw.")
     private List<String> formats = List.of();
 
