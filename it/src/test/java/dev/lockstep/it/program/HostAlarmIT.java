@@ -85,6 +85,28 @@ class HostAlarmIT {
 
     @Test
     @NeedsRoot
+    void a_device_that_waits_for_its_server_needs_attention() throws IOException {
+        Map<String, String> host =
+                Map.of("LOCKSTEP_CONFIG_DIR", Files.createDirectory(directory.resolve("host")).toString());
+        Files.write(directory.resolve("a.raw"), new byte[1 << 20]);
+        try (Lockstep export = Lockstep.start(words("nbd -t -e 0 -f raw -k @a.sock @a.raw"));
+                Lockstep _ = Lockstep.start(host, "cluster", "serve-mounts")) {
+            String device = Lockstep.run(host, "map", export.uri()).expectSuccess().output().strip();
+            try {
+                String healthy = Lockstep.run(host, "status").expectSuccess().output();
+                assertTrue(healthy.contains(device), healthy);
+                export.kill9();
+                Peer.Result status = await().atMost(Duration.ofSeconds(30))
+                        .until(() -> Lockstep.run(host, "status"), result -> result.exit() == 2);
+                assertTrue(status.output().matches("(?s).*mount +attention +waiting.*a.sock.*"), status.output());
+            } finally {
+                Lockstep.run(host, "unmap", "--force", device);
+            }
+        }
+    }
+
+    @Test
+    @NeedsRoot
     void the_packaged_monitor_watches_every_kind_of_service() {
         try (Hosts hosts = Hosts.withPackage(directory, "alpha")) {
             Host host = hosts.get("alpha");
