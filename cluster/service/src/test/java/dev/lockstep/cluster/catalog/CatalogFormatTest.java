@@ -27,4 +27,16 @@ class CatalogFormatTest {
         assertEquals(1, stored.at("/later/x").asInt());
         assertTrue(stored.at("/origin/nested").asBoolean());
     }
+
+    @Test
+    void a_recovery_keeps_the_format_that_a_diverged_copy_needs() {
+        Catalog plain = Catalog.EMPTY.with(new CatalogEdit()
+                .put(new ClusterSettings("id", 600, 1))
+                .put(Catalog.HEAD, "3 cc aa")
+                .put(Catalog.FORMAT, "4"));
+        Catalog encrypted =
+                plain.with(new CatalogEdit().put(Catalog.HEAD, "2 bb ab").put(Catalog.FORMAT, "5"));
+        assertEquals(5, plain.merge(encrypted).format());
+        assertEquals(5, encrypted.merge(plain).format());
+    }
 }
