@@ -93,6 +93,7 @@ final class HelpTopics {
                             + "cluster rotate-key,volume status,volume resize,volume move,volume verify,volume delete",
                     "cluster-operations"),
             new Guide("cluster set-address", "cluster-network"),
+            new Guide("volume unlock", "encryption"),
             new Guide("cluster serve-mounts,volume mount,volume unmount,volume map,volume unmap", "mounts"),
             new Guide("cluster,volume,demo cluster", "cluster"),
             new Guide("snapshot", "snapshots"),
