@@ -33,7 +33,12 @@ import picocli.CommandLine.Option;
             "",
             "It prints 'ready: URI' on standard output. SIGTERM, SIGINT and the monitor's quit stop it cleanly."
         },
-        footer = {"", "Example:", "  lockstep quorum serve --config /etc/lockstep/vm1.quorum"})
+        footer = {
+            "",
+            "Example, which is what --config vm1.quorum stands for:",
+            "  lockstep quorum serve --name vm1 --node alpha --state vm1.layout --export unix:vm1.sock \\",
+            "      --monitor unix:vm1.qmp --listen 192.0.2.1:10820 --tls-psk vm1.psk --tls-username vm1"
+        })
 @SuppressWarnings("NullAway.Init")
 final class ServeCommand implements Callable<Integer> {
     @Option(

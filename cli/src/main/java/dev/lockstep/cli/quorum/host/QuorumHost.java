@@ -107,8 +107,8 @@ final class QuorumHost implements Closeable {
     private void run() {
         try {
             while (!isClosed) {
-                boolean _ = wake.await(() -> hasNews.getAndSet(false), INTERVAL);
                 step();
+                boolean _ = wake.await(() -> hasNews.getAndSet(false), INTERVAL);
             }
         } catch (InterruptedException _) {
             // Nothing interrupts this thread.
