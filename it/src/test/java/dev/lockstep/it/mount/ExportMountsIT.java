@@ -155,7 +155,7 @@ class ExportMountsIT {
     @Test
     @Order(4)
     void commits_continue_through_a_switchover_and_the_loss_of_the_server() {
-        bravo.run("lockstep colo status db | grep -q '^db: primary' || lockstep colo switchover db");
+        alpha.run("[[ $(lockstep colo status db) == 'db: secondary'* ]] || lockstep colo switchover db");
         bravo.run("lockstep quorum takeover data");
         awaitCommits();
         awaitHealthy();

@@ -243,8 +243,13 @@ public final class ExportDisk extends WaitingDisk {
         }
     }
 
+    /// A disk without unflushed writes does not wait for its server, which it may never have reached.
     @Override
     public void flush() throws BlockException {
+        requireWorking();
+        if (log.isFlushed()) {
+            return;
+        }
         compaction.readLock().lock();
         try {
             execute(log::flush);

@@ -125,13 +125,17 @@ final class WriteLog implements Closeable {
         }
     }
 
-    /// Flushes a connection, unless the log has nothing to flush.
+    /// Whether all writes are durable.
+    boolean isFlushed() {
+        synchronized (lock) {
+            return flushed == entries.size();
+        }
+    }
+
+    /// Flushes a connection, and notes which writes that has covered.
     void flush(BlockDevice connection) throws BlockException {
         int covered;
         synchronized (lock) {
-            if (flushed == entries.size()) {
-                return;
-            }
             covered = flushed;
             while (covered < entries.size() && entries.get(covered).isAcknowledged) {
                 covered++;

@@ -33,6 +33,7 @@ import java.util.concurrent.atomic.AtomicInteger;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.io.TempDir;
 
 @SuppressWarnings("NullAway.Init")
@@ -145,6 +146,17 @@ class ExportDiskTest {
         disk.inherit(SIZE);
         disk.connect();
         assertDurable();
+    }
+
+    /// The removal of a device flushes it, also after a mount that has failed.
+    @Test
+    @Timeout(60)
+    void a_disk_that_has_never_connected_is_flushed_without_its_server() throws Exception {
+        server.closeNow();
+        try (ExportDisk unused = new ExportDisk("unused", uri, directory.resolve("other"), () -> {}, () -> {})) {
+            unused.flush();
+            assertNull(unused.failure());
+        }
     }
 
     private void assertRejected(SimulatedFile other) throws IOException {
