@@ -57,8 +57,13 @@ abstract sealed class SectorEngine {
     }
 
     final void mix(int length) {
+        xor(piece, mixed, length);
+    }
+
+    /// XORs the first `length` bytes of `other` into `target`, eight at a time.
+    static void xor(byte[] target, byte[] other, int length) {
         for (int at = 0; at < length; at += Long.BYTES) {
-            WORDS.set(piece, at, (long) WORDS.get(piece, at) ^ (long) WORDS.get(mixed, at));
+            WORDS.set(target, at, (long) WORDS.get(target, at) ^ (long) WORDS.get(other, at));
         }
     }
 
