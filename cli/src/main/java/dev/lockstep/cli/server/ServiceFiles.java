@@ -8,7 +8,6 @@ import dev.lockstep.cli.common.OptionFile;
 import dev.lockstep.cli.common.ServerConfig;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cluster.setup.SystemServices;
-import dev.lockstep.colo.machine.Member;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.LinkOption;
@@ -16,13 +15,10 @@ import java.nio.file.Path;
 import java.nio.file.attribute.PosixFilePermissions;
 import java.security.SecureRandom;
 import java.util.ArrayList;
-import java.util.HashSet;
 import java.util.HexFormat;
 import java.util.List;
-import java.util.Set;
+import java.util.Optional;
 import java.util.regex.Pattern;
-import java.util.stream.IntStream;
-import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// The names, ports and files of a pair or a quorum on one host.
@@ -99,23 +95,32 @@ public record ServiceFiles(Path directory, String name) {
 
     /// Returns the first of three ports that no pair and no quorum in the directory uses.
     public int freePorts() throws IOException {
-        Set<String> used = new HashSet<>();
+        int first = FIRST_PORT;
+        while (userOfPorts(first).isPresent()) {
+            first += PORTS;
+        }
+        return first;
+    }
+
+    /// Returns the options of a pair or a quorum in the directory that uses one of three consecutive ports.
+    public Optional<Path> userOfPorts(int first) throws IOException {
         List<Path> files = new ArrayList<>(ServerConfig.pairFiles(directory));
         files.addAll(ServerConfig.quorumFiles(directory));
         for (Path file : files) {
             ServerConfig config = ServerConfig.read(file);
+            List<String> addresses = new ArrayList<>();
             for (String option : List.of("--listen", "--monitor", "--metrics")) {
-                used.add(String.valueOf(config.get(option)).replaceFirst(".*:", ""));
+                addresses.add(String.valueOf(config.get(option)));
             }
-            for (Member member : config.members()) {
-                Stream.of(member.listen(), member.monitor())
-                        .forEach(address -> used.add(address.replaceFirst(".*:", "")));
+            config.members().forEach(it -> addresses.addAll(List.of(it.listen(), it.monitor())));
+            for (int port = first; port < first + PORTS; port++) {
+                String suffix = ":" + port;
+                if (addresses.stream().anyMatch(it -> (":" + it).endsWith(suffix))) {
+                    return Optional.of(file);
+                }
             }
         }
-        return IntStream.iterate(FIRST_PORT, first -> first + PORTS)
-                .filter(first -> IntStream.range(first, first + PORTS).noneMatch(each -> used.contains("" + each)))
-                .findFirst()
-                .orElseThrow();
+        return Optional.empty();
     }
 
     /// Returns the content of a new file of pre-shared keys.
