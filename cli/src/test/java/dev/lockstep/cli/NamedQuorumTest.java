@@ -95,7 +95,9 @@ class NamedQuorumTest {
         byte[] data = writeImage("2/a.raw", 7);
         data[500_000]++;
         Files.write(directory.resolve("2/clone.raw"), data);
+        quorum.runner.expect(0, "", "img create -f qcow2 -b a.raw -F raw @2/overlay.qcow2");
         List<Path> before = files();
+        quorum.create(1, "has data in another file", "@2/new.qcow2 @2/overlay.qcow2");
         quorum.create(1, "differ at offset 500000", "@2/new.raw @2/a.raw @2/clone.raw");
         quorum.create(1, "Omit --size", "--size 2M @2/new.raw @2/a.raw");
         quorum.create(1, "its directory does not exist", "--size 2M @2/new.raw @none/b.raw");
@@ -136,6 +138,49 @@ class NamedQuorumTest {
         quorum.start(3);
         quorum.awaitHealthy(2);
         assertArrayEquals(data, Files.readAllBytes(directory.resolve("1/disk.raw")));
+    }
+
+    @Test
+    void the_first_start_rejects_an_older_copy_on_another_host_and_accepts_an_equal_one() throws IOException {
+        byte[] data = new byte[8 << 20];
+        Arrays.fill(data, (byte) 7);
+        Files.write(directory.resolve("2/disk.raw"), data);
+        data[5_000_000]++;
+        Files.write(directory.resolve("1/disk.raw"), data);
+        quorum.create(0, "from the data in", child(1) + " " + child(2));
+        quorum.join(2, 1);
+        quorum.start(2, 1);
+        eventually(2, 1, child(2) + " both have data, and differ at offset 5000000");
+
+        quorum.stop(1);
+        Files.write(directory.resolve("2/disk.raw"), data);
+        quorum.start(1);
+        quorum.awaitHealthy(2);
+    }
+
+    @Test
+    void a_dissolved_quorum_leaves_neither_its_children_nor_its_threshold_to_the_next() throws IOException {
+        quorum.create(0, "Created", "--size 4M @2/a.raw @2/b.raw");
+        quorum.start(1);
+        quorum.write(1, 0, 1);
+        quorum.run(1, 0, "2 of 3", "add @2/c.raw");
+        quorum.stop(1);
+        for (String file : "1/q.quorum 1/q.psk 1/q.layout 2/a.raw.quorum 2/b.raw 2/b.raw.quorum 2/c.raw".split(" ", 0)) {
+            Files.delete(directory.resolve(file));
+        }
+        quorum.create(0, "from the data in", "@2/a.raw @2/b.raw");
+        quorum.start(1);
+        quorum.run(1, 0, "healthy, threshold 1 of 2", "status --wait");
+        quorum.assertBlock(1, 0, 1);
+    }
+
+    @Test
+    void a_host_does_not_join_twice_or_with_the_ports_of_another_quorum() throws IOException {
+        quorum.createOn(2);
+        String join = "quorum join @1/q.join --node 127.0.0.2 --dir @";
+        quorum.runner.expect(1, "has already joined", join + 2);
+        Files.copy(directory.resolve("2/q.quorum"), directory.resolve("3/other.quorum"));
+        quorum.runner.expect(1, "other.quorum uses its ports", join + 3);
     }
 
     @Test

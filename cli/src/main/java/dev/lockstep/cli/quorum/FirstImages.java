@@ -5,7 +5,6 @@ import dev.lockstep.block.encryption.EncryptionKey;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.open.BlankCheck;
 import dev.lockstep.block.open.Inherited;
-import dev.lockstep.block.quorum.state.LocalSite;
 import dev.lockstep.cli.quorum.host.Child;
 import dev.lockstep.cli.quorum.host.NewDisk;
 import dev.lockstep.colo.protocol.KeyTag;
@@ -23,6 +22,7 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
+import java.util.Set;
 import org.jspecify.annotations.Nullable;
 
 /// Examines the children of a new quorum that this host can reach, and creates the missing ones.
@@ -77,7 +77,7 @@ final class FirstImages {
         if (hasOtherHosts) {
             NewDisk.requireRaw(format());
         }
-        requireEqualData(smallest);
+        NewDisk.requireEqualData(locations(reachable), locations(withData));
         if (withData.isEmpty() && !format().equals("raw")) {
             childBytes = createFormat(setup);
         } else {
@@ -88,14 +88,17 @@ final class FirstImages {
                 setup.createIfMissing(Path.of(child.location()), childBytes);
             }
         }
-        long found =
-                NewDisk.requireCopies(reachable.stream().map(Child::location).toList());
+        long found = NewDisk.requireCopies(locations(reachable));
         diskBytes = format().equals("raw") ? found : diskBytes;
         if (wantedBytes != null && diskBytes >= 0 && diskBytes - headerBytes != wantedBytes) {
             throw new IOException(
                     "the existing children give the disk %d bytes, not %d. Omit --size; `lockstep quorum resize` can grow it later"
                             .formatted(diskBytes - headerBytes, wantedBytes));
         }
+    }
+
+    private static List<String> locations(List<Child> children) {
+        return children.stream().map(Child::location).toList();
     }
 
     private static boolean isMissing(Child child) {
@@ -140,6 +143,11 @@ final class FirstImages {
                         ? "raw"
                         : image.image().driver();
             }
+            if (!Set.of("file").containsAll(image.image().children().keySet())) {
+                throw new IOException(
+                        "%s has data in another file, such as a backing file, which the quorum would not copy. Convert it to one file with `lockstep img convert`"
+                                .formatted(child.location()));
+            }
             Gate disk = image.connect(true);
             if (key == null) {
                 DiskEncryption.requirePlain(disk, child.location());
@@ -147,26 +155,6 @@ final class FirstImages {
                 new DiskEncryption(child.location(), key).check(disk);
             }
             return disk.size();
-        }
-    }
-
-    /// The quorum would take images that merely resemble each other for copies. Those of an earlier quorum may differ,
-    /// because their state shows which is current.
-    private void requireEqualData(long bytes) throws IOException {
-        List<Path> images = withData.stream()
-                .filter(it -> !it.host().isEmpty())
-                .map(it -> Path.of(it.location()))
-                .toList();
-        if (images.stream().allMatch(it -> Files.exists(LocalSite.beside(it)))) {
-            return;
-        }
-        for (Path other : images.subList(1, images.size())) {
-            long offset = Files.mismatch(images.getFirst(), other);
-            if (offset >= 0 && offset < bytes) {
-                throw new IOException(
-                        "%s and %s both have data, and differ at offset %d. Name only one of them, and a blank or missing image in place of the other"
-                                .formatted(images.getFirst(), other, offset));
-            }
         }
     }
 

@@ -65,6 +65,7 @@ final class QuorumHost implements Closeable {
     private volatile boolean isClosed;
     private List<String> knownHosts = List.of();
     private boolean isListening;
+    private final NewDisk newDisk = new NewDisk();
 
     /// Creates a host that does not listen yet.
     ///
@@ -222,8 +223,7 @@ final class QuorumHost implements Closeable {
             throws IOException, InterruptedException {
         exports.awaitClosed(options.ioTimeout());
         if (layout.term() == 0 && preferred == null) {
-            NewDisk.requireCopies(
-                    layout.members().children().stream().map(options::sourceOf).toList());
+            newDisk.awaitCopies(layout, options);
         }
         OpenQuorum quorum = new OpenQuorum(options, layout.members(), preferred);
         Serving next;
