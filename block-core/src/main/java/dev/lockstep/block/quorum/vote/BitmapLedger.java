@@ -25,6 +25,9 @@ public final class BitmapLedger implements BitmapKeeper {
     /// Whether the next record must encode the copies again.
     private final AtomicBoolean isDue = new AtomicBoolean();
 
+    /// Whether a write has begun since the last [#storeBeforeSweep]. One that fails may also have changed the disk.
+    private final AtomicBoolean isWritten = new AtomicBoolean();
+
     /// Replaced under the lock of the ledger.
     private volatile BitmapCopies copies = new BitmapCopies(live);
 
@@ -92,6 +95,10 @@ public final class BitmapLedger implements BitmapKeeper {
     void markWrite(long offset, long length) {
         live.mark(offset, length);
         copies.mark(offset, length);
+        // A read costs the write path less than an update.
+        if (!isWritten.get()) {
+            isWritten.set(true);
+        }
     }
 
     /// Marks ranges whose data may change, or may have changed, without a write. Returns whether a persistent bitmap
@@ -115,7 +122,7 @@ public final class BitmapLedger implements BitmapKeeper {
 
     /// Has the bits so far stored before any mark of the write-intent bitmap is cleared.
     void storeBeforeSweep() {
-        if (isRecording()) {
+        if (isWritten.getAndSet(false) && isRecording()) {
             ledger.checks.invalidate(() -> isDue.set(true));
         }
     }

@@ -292,7 +292,7 @@ public final class StateStore {
     }
 
     /// Stores the marks of the ledger, and durably marks a range that is about to be written.
-    void intend(long offset, long length) throws BlockException {
+    public void intend(long offset, long length) throws BlockException {
         ledger.bitmaps.markWrite(offset, length);
         BitmapImage started = bitmap;
         if (started != null && offset < started.diskBytes) {
@@ -357,9 +357,9 @@ public final class StateStore {
         if (started == null) {
             return;
         }
+        // A region is idle only if its writes have ended before the previous sweep, so the next store has them.
+        ledger.bitmaps.storeBeforeSweep();
         if (sweptWrites.getAndSet(ledger.writes()) != sweptWrites.get()) {
-            // A region is idle only if its writes have ended before the previous sweep, so this store has them.
-            ledger.bitmaps.storeBeforeSweep();
             ledger.update(() -> {});
             boolean _ = trySync();
             // Only the next record shows that the children have received this one.
