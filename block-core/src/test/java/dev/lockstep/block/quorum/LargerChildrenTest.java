@@ -64,6 +64,28 @@ class LargerChildrenTest extends AdmissionFixture {
         assertEquals(SIZE, file.image.size());
     }
 
+    @ParameterizedTest
+    @CsvSource({"EXPORT, true", "EXPORT, false", "DEVICE, true", "DEVICE, false"})
+    void an_added_range_has_checksums_at_once(Kind kind, boolean isOperators) throws IOException {
+        SimulatedChild file = prepare(MIRROR, FILE, kind);
+        enlargeFrom(1);
+        children.getLast().image.rot(SIZE, data(7));
+        start(MIRROR);
+        finishUpkeep();
+        if (isOperators) {
+            quorum.prepareGrowth(LARGER, (_, _) -> {});
+            quorum.resize(LARGER);
+        } else {
+            quorum.grow(LARGER);
+        }
+        assertEquals(0, quorum.uncheckedBytes().orElseThrow());
+        quorum.write(SIZE, data(2).limit(512), WriteFlag.NONE);
+        file.image.rot(SIZE, data(0));
+
+        assertEquals(2, read(SIZE));
+        assertAllHave(SIZE + BYTES, 0);
+    }
+
     /// Returns the file of a quorum that another host has started without any state, and has written 2 beyond the
     /// recorded size.
     private SimulatedChild runWithoutFile(Kind kind) throws IOException {

@@ -160,8 +160,8 @@ final class ExpectedDisk {
         return beginWrite(from, to, _ -> 0);
     }
 
-    synchronized void endGrowth(Write growth, boolean isAcknowledged, boolean isZeroed) {
-        endWrite(growth, isAcknowledged && isZeroed, false);
+    synchronized void endGrowth(Write growth, boolean isAcknowledged) {
+        endWrite(growth, isAcknowledged, false);
         length = isAcknowledged ? Math.max(length, growth.end) : length;
     }
 

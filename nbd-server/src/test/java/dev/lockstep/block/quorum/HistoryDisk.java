@@ -132,7 +132,7 @@ final class HistoryDisk implements BlockDevice, Resizable {
             send("grow to " + sector(bytes), () -> ((Resizable) device).grow(bytes));
             isAcknowledged = true;
         } finally {
-            expected.endGrowth(growth, isAcknowledged, !growsWithStaleData());
+            expected.endGrowth(growth, isAcknowledged);
         }
     }
 
@@ -144,9 +144,9 @@ final class HistoryDisk implements BlockDevice, Resizable {
                 quorum.prepareGrowth(bytes, (_, _) -> {});
                 quorum.resize(bytes);
             });
-            expected.endGrowth(growth, true, true);
+            expected.endGrowth(growth, true);
         } catch (BlockException _) {
-            expected.endGrowth(growth, false, true);
+            expected.endGrowth(growth, false);
         }
     }
 

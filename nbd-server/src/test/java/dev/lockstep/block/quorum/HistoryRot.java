@@ -88,8 +88,7 @@ record HistoryRot(HistoryRig rig, HistoryGuest guest, HistoryOperator operator) 
     /// The lists are [#blockVersions]: before the writes, after their flush, and at the crash.
     void rotFlushedBlock(HistoryChild child, List<Integer> before, List<Integer> flushed, List<Integer> crashed)
             throws IOException {
-        // The growth of a device or an export has no checksums until it has been compared.
-        List<Integer> resting = IntStream.range(0, (rig.layout.hasFixedChild() ? before : flushed).size())
+        List<Integer> resting = IntStream.range(0, flushed.size())
                 .filter(it -> flushed.get(it).equals(crashed.get(it)) && isAtRest(it))
                 .boxed()
                 .toList();

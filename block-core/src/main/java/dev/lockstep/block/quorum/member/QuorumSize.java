@@ -16,7 +16,6 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
-import java.util.concurrent.atomic.AtomicBoolean;
 import org.jspecify.annotations.Nullable;
 
 /// Resizes the children of a quorum. Thread-safe.
@@ -26,18 +25,27 @@ public final class QuorumSize {
     /// A drive that must write its zeroes completes this many within the time-out.
     private static final long ZERO_STEP_BYTES = 64 << 20;
 
+    /// The children that durably have zeroes from the end of the disk up to an offset.
+    private record Zeroed(List<Voter> children, long end) {
+        static final Zeroed NONE = new Zeroed(List.of(), 0);
+    }
+
     private final ChildIo io;
     private final Membership membership;
 
     /// Whether a growth may have added old data. A format that has grown ahead uses that range later, when the children
     /// may have been replaced.
-    private final AtomicBoolean hasKeptSurplus = new AtomicBoolean();
+    private volatile boolean hasKeptSurplus;
 
     /// The smallest child's size after the last [#makeRoom]. That surplus is not a growth for [#remeasure] to adopt.
     private volatile long roomBytes;
 
-    /// The children that were offline during [#makeRoom], or have failed since, and so may have old data in the new range.
+    /// The children that were offline during [#makeRoom], or have failed since, and so may have old data in the new
+    /// range.
     private final Set<Voter> unzeroed = ConcurrentHashMap.newKeySet();
+
+    /// The result of the last step of [#zeroAhead], until the size changes.
+    private volatile Zeroed zeroed = Zeroed.NONE;
 
     public QuorumSize(ChildIo io, Membership membership) {
         this.io = io;
@@ -66,13 +74,15 @@ public final class QuorumSize {
         // Any other file grows with the disk, and has zeroes there.
         resizeAll(
                 working.stream()
-                        .filter(it -> it.source.encryptedFile() != null && it.gate().size() < bytes)
+                        .filter(it ->
+                                it.source.encryptedFile() != null && it.gate().size() < bytes)
                         .toList(),
                 bytes,
                 io.ledger.size());
         unzeroed.clear();
         io.ledger.voters().stream().filter(it -> !working.contains(it)).forEach(unzeroed::add);
-        roomBytes = Math.max(bytes, working.stream().mapToLong(it -> it.gate().size()).min().orElseThrow());
+        roomBytes = Math.max(
+                bytes, working.stream().mapToLong(it -> it.gate().size()).min().orElseThrow());
     }
 
     /// Whether a child's device or export is too small. A format with tables does not need the space yet.
@@ -104,12 +114,14 @@ public final class QuorumSize {
         Gate gate = voter.gate();
         if (gate.remeasure() < bytes) {
             String remedy = voter.isRemote() ? ", or serve it with `lockstep nbd --resize`" : "";
-            throw io.invalid("the child %s cannot grow by itself. Enlarge it by at least %d bytes%s, and repeat the command"
-                    .formatted(voter, bytes - gate.size(), remedy));
+            throw io.invalid(
+                    "the child %s cannot grow by itself. Enlarge it by at least %d bytes%s, and repeat the command"
+                            .formatted(voter, bytes - gate.size(), remedy));
         }
     }
 
-    /// Grows a child that has returned too short. An export shows its new size only when it is reconnected, so it fails.
+    /// Grows a child that has returned too short. An export shows its new size only when it is reconnected, so it
+    /// fails.
     static void catchUp(Voter voter, long bytes) throws BlockException {
         if (requestGrowth(voter, bytes)) {
             throw new BlockException(BlockException.Kind.GONE, voter + " has been enlarged, and is being reconnected");
@@ -130,10 +142,27 @@ public final class QuorumSize {
             if (io.ledger.size() > offset) {
                 throw io.invalid("the disk has grown meanwhile; repeat the command");
             }
-            Ballot<Voter> ballot = io.hold(larger, 0, Operation.WRITE, offset, end - offset, (_, voter) -> voter.gate()
-                    .zero(offset, Math.min(end, voter.gate().size()) - offset, WriteFlag.UNMAP));
-            List<Voter> zeroed = end < bytes ? ballot.succeeded() : io.flush(ballot.succeeded(), 0).succeeded();
-            larger.stream().filter(it -> !zeroed.contains(it)).forEach(unzeroed::add);
+            Ballot<Voter> ballot = io.hold(
+                    larger,
+                    0,
+                    Operation.WRITE,
+                    offset,
+                    end - offset,
+                    (_, voter) ->
+                            voter.gate().zero(offset, Math.min(end, voter.gate().size()) - offset, WriteFlag.UNMAP));
+            List<Voter> done = end < bytes
+                    ? ballot.succeeded()
+                    : io.flush(ballot.succeeded(), 0).succeeded();
+            larger.stream()
+                    .filter(it -> !done.contains(it) || it.hasReconnected())
+                    .forEach(unzeroed::add);
+            if (end == bytes) {
+                zeroed = new Zeroed(
+                        io.ledger.all().stream()
+                                .filter(it -> !unzeroed.contains(it))
+                                .toList(),
+                        end);
+            }
         }
         return end;
     }
@@ -148,7 +177,7 @@ public final class QuorumSize {
                         .min()
                         .orElseThrow();
                 if (smallest > Math.max(io.ledger.size(), roomBytes)) {
-                    setSize(smallest);
+                    setSize(smallest, false);
                 }
             }
         }
@@ -156,7 +185,7 @@ public final class QuorumSize {
     }
 
     public boolean growsWithStaleData() {
-        return hasKeptSurplus.get()
+        return hasKeptSurplus
                 || io.ledger.all().stream().anyMatch(it -> it.gate().growsWithStaleData());
     }
 
@@ -166,10 +195,13 @@ public final class QuorumSize {
         return voter.gate().growsWithStaleData() || (remote != null && !(remote instanceof Resizable));
     }
 
-    private void setSize(long bytes) {
+    /// @param isZeroed whether the devices and exports have zeroes in an added range, as the files do
+    private void setSize(long bytes, boolean isZeroed) {
         long before = io.ledger.size();
+        zeroed = Zeroed.NONE;
         io.ledger.setSize(bytes);
-        if (io.ledger.voters().stream().anyMatch(QuorumSize::isFixed)) {
+        if (!isZeroed && io.ledger.voters().stream().anyMatch(QuorumSize::isFixed)) {
+            hasKeptSurplus = growsWithStaleData();
             io.ledger.unsettle(RangeSet.of(before, bytes));
             io.onFault.run();
         } else if (bytes > before) {
@@ -181,8 +213,9 @@ public final class QuorumSize {
     public void resize(long bytes) throws BlockException {
         try (var _ = io.lockAll()) {
             long before = io.ledger.size();
-            List<Voter> online =
-                    io.ledger.all().stream().filter(it -> it.isOnline() && (bytes < before || !unzeroed.contains(it))).toList();
+            List<Voter> online = io.ledger.all().stream()
+                    .filter(it -> it.isOnline() && (bytes < before || !unzeroed.contains(it)))
+                    .toList();
             unzeroed.clear();
             if (bytes < before) {
                 checkShrinkable();
@@ -196,7 +229,8 @@ public final class QuorumSize {
             // Fails for a child that cannot have the size, before any data is cut off.
             resizeAll(affected, Math.max(before, bytes), before);
             online.forEach(it -> it.length = isFixed(it) ? it.gate().size() : bytes);
-            io.ledger.mark(bytes < before ? () -> setSize(bytes) : () -> grown(online, bytes));
+            boolean isZeroed = zeroed.end >= bytes && zeroed.children.containsAll(online);
+            io.ledger.mark(bytes < before ? () -> setSize(bytes, false) : () -> grown(online, bytes, isZeroed));
             io.store.storeMarks();
             if (bytes < before) {
                 resizeAll(online, bytes, bytes);
@@ -240,27 +274,40 @@ public final class QuorumSize {
             if (bytes <= before) {
                 return;
             }
-            hasKeptSurplus.set(growsWithStaleData());
+            // The zeroes over old data are a write, which a crash can interrupt and a drive can lose.
+            List<Voter> overwritten = io.ledger.voters().stream()
+                    .filter(it -> isFixed(it) || it.gate().size() > before)
+                    .toList();
+            if (!overwritten.isEmpty()) {
+                io.store.intend(before, bytes - before);
+            }
+            long losses = io.ledger.flushes.losses();
             Ballot<Voter> ballot = io.hold(
                     io.ledger.all(), io.settings.threshold(), Operation.WRITE, before, bytes - before, (_, voter) -> {
                         Gate gate = voter.gate();
-                        if (gate.size() > before && !gate.growsWithStaleData()) {
-                            gate.zero(before, Math.min(gate.size(), bytes) - before, WriteFlag.UNMAP);
-                        }
+                        long oldDataEnd = gate.growsWithStaleData() ? bytes : Math.min(gate.size(), bytes);
                         gate.grow(bytes);
+                        if (oldDataEnd > before) {
+                            gate.zero(before, oldDataEnd - before, WriteFlag.UNMAP);
+                        }
                     });
             List<Voter> grown = ballot.succeeded();
             grown.forEach(it -> it.length = it.gate().size());
             if (!io.reachThreshold(grown) || grown.stream().noneMatch(Voter::counts)) {
                 throw io.failure(ballot);
             }
-            io.ledger.update(() -> grown(grown, bytes));
+            io.ledger.update(() -> {
+                grown(grown, bytes, true);
+                overwritten.stream()
+                        .filter(grown::contains)
+                        .forEach(it -> io.ledger.flushes.addGrowth(it, before, losses));
+            });
         }
     }
 
-    private void grown(List<Voter> children, long bytes) {
+    private void grown(List<Voter> children, long bytes, boolean isZeroed) {
         RangeSet added = RangeSet.of(io.ledger.size(), bytes);
-        setSize(bytes);
+        setSize(bytes, isZeroed);
         io.ledger.voters().stream().filter(it -> !children.contains(it)).forEach(it -> io.ledger.miss(it, added));
     }
 }

@@ -31,7 +31,7 @@ public final class FlushTracker {
     }
 
     /// Counts the times that a child may have lost its unflushed writes.
-    long losses() {
+    public long losses() {
         return losses.get();
     }
 
@@ -41,6 +41,19 @@ public final class FlushTracker {
         unflushed.add(first, end);
         if (unflushed.exact().runCount() > UNFLUSHED_RUNS_MAX) {
             unflushed.widen(ledger.size(), UnaryOperator.identity());
+        }
+    }
+
+    /// Records that a child has zeroes from an offset to the disk's new end, which are not durable yet. The caller
+    /// holds
+    /// the ledger's lock.
+    ///
+    /// @param lossesBefore the value of [#losses] before the zeroes were sent
+    public void addGrowth(Voter voter, long first, long lossesBefore) {
+        if (voter.lostAt > lossesBefore) {
+            ledger.miss(voter, RangeSet.of(first, ledger.size()));
+        } else if (ledger.voters().size() > 1) {
+            addWrite(voter, first, ledger.size());
         }
     }
 
