@@ -204,8 +204,10 @@ public final class Membership {
             var _ = io.flush(List.of(voter), 0);
             if (voter.isWorking() && !voter.isHung()) {
                 voter.detach(io.invalid("it is being reconnected"));
+                Stream.ofNullable(voter.copy).forEach(it -> it.offline = voter.offline);
                 ledger.flushes.reopen(voter);
-                List<Candidate> found = List.of(candidate(Arrival.open(io, voter, true).requireOpen()));
+                List<Candidate> found =
+                        List.of(candidate(Arrival.open(io, voter, true).requireOpen()));
                 enrolment.admit(found, enrolment.check(found, false));
             }
         });
