@@ -9,9 +9,6 @@ public final class ScrubSchedule {
     /// The longest wait for the first scrub. An empty volume thus causes no write to etcd right after its creation.
     private static final Duration FIRST_DELAY = Duration.ofMinutes(10);
 
-    /// The longest interval for a volume whose replicas differ. A write may settle that.
-    private static final Duration RECHECK_INTERVAL = Duration.ofHours(1);
-
     /// Limits the number of small volumes that a host scrubs in a second.
     private static final Duration PAUSE_MIN = Duration.ofMillis(100);
 
@@ -32,8 +29,7 @@ public final class ScrubSchedule {
             // The record is from a host whose clock was wrong.
             dueMs = nowMs;
         } else {
-            dueMs = record.completedMs()
-                    + (record.differingBytes() > 0 ? Math.min(intervalMs, RECHECK_INTERVAL.toMillis()) : intervalMs);
+            dueMs = record.completedMs() + intervalMs;
         }
         return record.current().endBytes() > 0 ? Math.min(dueMs, nowMs) : dueMs;
     }

@@ -77,6 +77,14 @@ class ScrubTest implements Scrub.Disk {
     }
 
     @Test
+    void a_difference_that_is_left_does_not_shorten_the_interval() {
+        start().complete(new Pass(3, 0, 4096, List.of()));
+        runDays(29);
+        assertEquals(List.of(), offsets);
+        assertEquals(4096, start().status().differingBytes());
+    }
+
+    @Test
     void each_jump_of_the_clock_costs_one_scrub() {
         for (long days : List.of(3650, -7300)) {
             offsets.clear();

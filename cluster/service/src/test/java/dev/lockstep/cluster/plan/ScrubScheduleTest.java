@@ -26,7 +26,7 @@ class ScrubScheduleTest {
     private static final long NOW = 1000 * DAY;
 
     private static long due(long completedMs, Pass last, Pass current) {
-        return ScrubSchedule.dueMs(DEFAULT, new ScrubRecord(completedMs, last, current), NOW, NOW);
+        return ScrubPriority.dueMs(DEFAULT, new ScrubRecord(completedMs, last, current), NOW, NOW);
     }
 
     @Test

@@ -144,7 +144,7 @@ public final class Scrubber implements Loop.Step {
                         .flatMap(it -> ReplicaDrive.of(view.catalog(), it, volume).stream())
                         .anyMatch(it -> ScrubPriority.isEndangered(record, RepairRecord.of(view.catalog(), it), nowMs))
                 ? record.completedMs()
-                : ScrubSchedule.dueMs(settings, record, seenMs.getOrDefault(volume.id(), nowMs), nowMs);
+                : ScrubPriority.dueMs(settings, record, seenMs.getOrDefault(volume.id(), nowMs), nowMs);
     }
 
     /// Returns in how many bytes the computation of missing checksums has found the replicas different.
