@@ -13,6 +13,7 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Objects;
 import java.util.stream.Collectors;
+import org.apache.commons.io.file.PathUtils;
 import tools.jackson.databind.JsonNode;
 import tools.jackson.databind.node.ArrayNode;
 
@@ -20,8 +21,6 @@ import tools.jackson.databind.node.ArrayNode;
 final class PairList {
     /// Per pair, so that a server that hangs delays the list only briefly.
     private static final Duration TIMEOUT = Duration.ofSeconds(10);
-
-    private static final String UNREACHABLE = "unreachable";
 
     private PairList() {}
 
@@ -42,20 +41,17 @@ final class PairList {
     }
 
     private static JsonNode status(Path file) throws InterruptedException {
-        String name = file.getFileName().toString().replaceFirst("\\.[^.]*$", "");
-        String error;
+        String name = PathUtils.getBaseName(file);
         try {
             ServerConfig config = ServerConfig.read(file);
             name = Objects.requireNonNullElse(config.get("--name"), name);
             try (QmpClient client = MonitorOption.of(config).connect(TIMEOUT, new QmpClient.Listener() {})) {
                 return client.execute("colo-status", Json.object(), TIMEOUT);
             }
-        } catch (IOException e) {
-            error = Failure.sentence(e);
-        } catch (UsageError e) {
-            error = e.getMessage();
+        } catch (IOException | UsageError e) {
+            String error = e instanceof IOException failure ? Failure.sentence(failure) : e.getMessage();
+            return Json.object().put("name", name).put("state", "unreachable").put("error", error);
         }
-        return Json.object().put("name", name).put("state", UNREACHABLE).put("error", error);
     }
 
     private static String otherMembers(JsonNode status) {
@@ -85,10 +81,7 @@ final class PairList {
                                     : pair.path("peer").path("address").asString("-"));
             for (String key : List.of("error", "advice")) {
                 if (pair.path(key).isString()) {
-                    notes.append('\n')
-                            .append(name)
-                            .append(": ")
-                            .append(pair.path(key).asString());
+                    notes.append("\n%s: %s".formatted(name, pair.path(key).asString()));
                 }
             }
         }

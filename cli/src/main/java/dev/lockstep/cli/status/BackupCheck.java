@@ -17,6 +17,7 @@ import java.util.ArrayList;
 import java.util.Comparator;
 import java.util.List;
 import java.util.Optional;
+import org.apache.commons.io.file.PathUtils;
 import picocli.CommandLine;
 
 /// Checks the scheduled backup that a file `NAME.backup` configures.
@@ -25,7 +26,7 @@ record BackupCheck(Path file, Unit.Manager systemd, Instant now) {
     private static final Duration OVERDUE = Duration.ofDays(2);
 
     Report report() throws IOException, InterruptedException {
-        String name = HostStatus.stem(file);
+        String name = PathUtils.getBaseName(file);
         EnvironmentFile settings = EnvironmentFile.read(file);
         String repository = settings.get("REPO");
         if (repository.isEmpty()) {
@@ -35,7 +36,8 @@ record BackupCheck(Path file, Unit.Manager systemd, Instant now) {
         Optional<Unit> service = systemd.find("lockstep-backup@%s.service".formatted(name));
         List<Problem> problems = new ArrayList<>();
         if (timer.isPresent() && !timer.get().isActive()) {
-            String message = "its timer does not run; run `systemctl enable --now %s`".formatted(timer.get().word());
+            String message = "its timer does not run; run `systemctl enable --now %s`"
+                    .formatted(timer.get().word());
             problems.add(new Problem("timer", "stopped", message));
         }
         service.flatMap(unit -> lastRun(unit, name)).ifPresent(problems::add);
@@ -44,18 +46,26 @@ record BackupCheck(Path file, Unit.Manager systemd, Instant now) {
             return Report.examined(file.toString(), name, "backup", "to " + repository, problems);
         }
 
-        Location location = Location.parse(Service.WORKING_DIRECTORY.resolve(repository).toString(), null);
+        Location location =
+                Location.parse(Service.WORKING_DIRECTORY.resolve(repository).toString(), null);
         Optional<Manifest.Backup> newest = Repository.exists(location)
-                ? Repository.readManifest(location).backups().stream().max(Comparator.comparing(Manifest.Backup::instant))
+                ? Repository.readManifest(location).backups().stream()
+                        .max(Comparator.comparing(Manifest.Backup::instant))
                 : Optional.empty();
         String state = newest.map(it -> "last at " + it.localTime()).orElse("none yet");
-        Instant since = newest.isPresent() ? newest.get().instant() : Files.getLastModifiedTime(file).toInstant();
+        Instant since = newest.isPresent()
+                ? newest.get().instant()
+                : Files.getLastModifiedTime(file).toInstant();
         // A timer with a longer period has not asked for a newer backup yet.
         boolean wasDue = timer.filter(Unit::isActive).isEmpty()
                 || timer.get().time("LastTriggerUSec").filter(since::isBefore).isPresent();
-        boolean isLate = wasDue && isOverdue(since) && service.filter(BackupCheck::isRunning).isEmpty();
+        boolean isLate = wasDue
+                && isOverdue(since)
+                && service.filter(BackupCheck::isRunning).isEmpty();
         if (isLate && !isSecondary(settings)) {
-            String message = "it is overdue: %s has no backup of the last %d days; check that it is mounted, and run the backup".formatted(repository, OVERDUE.toDays());
+            String message =
+                    "it is overdue: %s has no backup of the last %d days; check that it is mounted, and run the backup"
+                            .formatted(repository, OVERDUE.toDays());
             problems.add(new Problem("age", "overdue", message));
         }
         return Report.examined(file.toString(), name, "backup", state, problems);

@@ -20,13 +20,12 @@ import java.util.concurrent.FutureTask;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
 import java.util.stream.Stream;
+import org.apache.commons.io.file.PathUtils;
 
 /// Finds what is configured on this host, and checks all of it in parallel. For one thread.
 final class HostStatus {
     /// For all checks together. A server's own health check may take five seconds.
     static final Duration TIMEOUT = Duration.ofSeconds(10);
-
-    
 
     private final Path directory;
     private final Unit.Manager systemd;
@@ -67,7 +66,9 @@ final class HostStatus {
             try {
                 reports.addAll(check.getValue().get(deadline - System.nanoTime(), TimeUnit.NANOSECONDS));
             } catch (TimeoutException _) {
-                reports.add(unknown(file, "no answer within %d seconds; check the server and its drives".formatted(TIMEOUT.toSeconds())));
+                reports.add(unknown(
+                        file,
+                        "no answer within %d seconds; check the server and its drives".formatted(TIMEOUT.toSeconds())));
             } catch (ExecutionException e) {
                 Throwable cause = e.getCause() == null ? e : e.getCause();
                 String message = cause instanceof IOException failure ? Failure.sentence(failure) : cause.getMessage();
@@ -78,7 +79,7 @@ final class HostStatus {
     }
 
     private Report check(Path file) throws IOException, InterruptedException {
-        return extension(file).equals("backup")
+        return PathUtils.getExtension(file).equals("backup")
                 ? new BackupCheck(file, systemd, Instant.now()).report()
                 : Service.read(file).check(systemd);
     }
@@ -93,28 +94,29 @@ final class HostStatus {
     }
 
     private static Report unknown(Path file, String message) {
-        String kind = switch (extension(file)) {
+        String kind = switch (PathUtils.getExtension(file)) {
             case "conf", "daemon" -> "server";
             case "host" -> "cluster";
             case "" -> "mount";
-            default -> extension(file);
+            default -> PathUtils.getExtension(file);
         };
-        return Report.unexamined(file.toString(), stem(file), kind, Health.DOWN, "unknown", message);
+        return Report.unexamined(file.toString(), PathUtils.getBaseName(file), kind, Health.DOWN, "unknown", message);
     }
 
     /// Returns one file for each service and backup.
     private List<Path> configured() throws IOException {
         List<Path> files = new ArrayList<>();
-        if (Files.notExists(directory)) {
+        // Any other directory has been chosen, so its absence must not look like a healthy host.
+        if (directory.equals(ServerConfig.SYSTEM_DIRECTORY) && Files.notExists(directory)) {
             return files;
         }
         try (Stream<Path> all = Files.list(directory)) {
             all.filter(HostStatus::isConfiguration).sorted().forEach(files::add);
         }
         List<Path> quorums = ServerConfig.quorumFiles(directory);
-        files.removeIf(file -> extension(file).equals("quorum") && !quorums.contains(file));
+        files.removeIf(file -> PathUtils.getExtension(file).equals("quorum") && !quorums.contains(file));
         for (Path file : List.copyOf(files)) {
-            if (extension(file).equals("conf") && Files.isRegularFile(file)) {
+            if (PathUtils.getExtension(file).equals("conf") && Files.isRegularFile(file)) {
                 files.removeAll(Service.namedFiles(file));
             }
         }
@@ -122,16 +124,8 @@ final class HostStatus {
     }
 
     private static boolean isConfiguration(Path file) {
-        String extension = extension(file);
+        String extension = PathUtils.getExtension(file);
         boolean isKnown = extension.matches("conf|backup") || Service.COMMANDS.containsKey(extension);
         return isKnown && !file.getFileName().toString().startsWith(".");
-    }
-
-    static String stem(Path file) {
-        return file.getFileName().toString().replaceFirst("\\.[^.]*$", "");
-    }
-
-    static String extension(Path file) {
-        return file.getFileName().toString().replaceFirst("(?s)^.*\\.|^[^.]*$", "");
     }
 }

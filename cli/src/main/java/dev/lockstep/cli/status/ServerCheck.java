@@ -58,17 +58,23 @@ final class ServerCheck {
                 healthy++;
             }
         }
-        states.add("%d of %d children healthy".formatted(healthy, quorum.path("children").size()));
+        states.add("%d of %d children healthy"
+                .formatted(healthy, quorum.path("children").size()));
         String node = text(quorum, "node-name");
-        List<String> others =
-                quorum.path("state-problems").valueStream().map(JsonNode::asString).toList();
+        List<String> others = quorum.path("state-problems")
+                .valueStream()
+                .map(JsonNode::asString)
+                .toList();
         if (!others.isEmpty()) {
             add(node, others.size() + " problems", String.join("; ", others));
         }
         scrub(node, quorum.path("scrub"), "`lockstep quorum status`");
         long undecided = quorum.path("last-verify").path("undecided-bytes").asLong();
         if (undecided > 0) {
-            add(node + " verification", "undecided", undecided + " bytes have no majority; see `lockstep quorum verify`");
+            add(
+                    node + " verification",
+                    "undecided",
+                    undecided + " bytes have no majority; see `lockstep quorum verify`");
         }
     }
 
@@ -94,16 +100,24 @@ final class ServerCheck {
             add("arbiter", "unavailable", "the arbiter is unavailable, so nothing fails over; check etcd");
         }
         scrub(name, pair.path("scrub"), "`lockstep colo status %s`".formatted(name));
-        if (Stream.of("verification", "scrub").anyMatch(key -> pair.path(key).path("differingBytes").asLong() > 0)) {
-            add("copies", "differ", "the copies differ; run `lockstep colo verify %s`".formatted(name));
+        if (Stream.of("verification", "scrub")
+                .anyMatch(key -> pair.path(key).path("differingBytes").asLong() > 0)) {
+            add("copies", "differ", "the copies differ; run `lockstep colo verify %s` on the primary".formatted(name));
         }
         long lost = pair.path("integrity").path("lostBytes").asLong();
         if (lost > 0) {
-            add("blocks", "lost", "%d bytes of this node's disk are damaged; run `lockstep colo verify %s`".formatted(lost, name));
+            add(
+                    "blocks",
+                    "lost",
+                    "%d bytes of this node's disk are damaged; run `lockstep colo verify %s` on the primary"
+                            .formatted(lost, name));
         }
         JsonNode hook = pair.path("hook");
         if (text(hook, "result").equals("failed")) {
-            add("hook", "failed", join("the hook %s has failed".formatted(text(hook, "name")), text(hook, "error"), see));
+            add(
+                    "hook",
+                    "failed",
+                    join("the hook %s has failed".formatted(text(hook, "name")), text(hook, "error"), see));
         }
     }
 
@@ -119,7 +133,10 @@ final class ServerCheck {
         boolean runsHere = text(guest, "role").equals("primary") && !state.equals("shut-off");
         if (runsHere && !guest.path("faultTolerant").asBoolean()) {
             String see = "see `lockstep vm status %s`".formatted(ShellWords.quoted(text(guest, "name")));
-            add("guest", "unprotected", join("the guest would not survive the loss of this host", text(guest, "cause"), see));
+            add(
+                    "guest",
+                    "unprotected",
+                    join("the guest would not survive the loss of this host", text(guest, "cause"), see));
         }
     }
 
@@ -147,8 +164,12 @@ final class ServerCheck {
     }
 
     private void cluster(JsonNode cluster) {
-        long online = cluster.path("hosts").valueStream().filter(it -> it.path("online").asBoolean()).count();
-        states.add("%d of %d hosts online".formatted(online, cluster.path("hosts").size()));
+        long online = cluster.path("hosts")
+                .valueStream()
+                .filter(it -> it.path("online").asBoolean())
+                .count();
+        states.add(
+                "%d of %d hosts online".formatted(online, cluster.path("hosts").size()));
         for (JsonNode problem : cluster.path("problems")) {
             if (text(problem, "severity").equals("notice")) {
                 continue;

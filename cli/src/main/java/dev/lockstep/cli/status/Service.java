@@ -22,6 +22,7 @@ import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.regex.Pattern;
+import org.apache.commons.io.file.PathUtils;
 import org.jspecify.annotations.Nullable;
 
 /// A server that is configured on this host.
@@ -42,7 +43,7 @@ record Service(Path file, List<String> command, ServerConfig config) {
 
     /// Reads `NAME.conf`, or a file with an extension in [#COMMANDS].
     static Service read(Path file) throws IOException {
-        String verb = COMMANDS.get(HostStatus.extension(file));
+        String verb = COMMANDS.get(PathUtils.getExtension(file));
         List<String> command = verb == null
                 ? EnvironmentFile.read(file).words("COMMAND")
                 : List.of(verb, OptionFile.OPTION, file.toString());
@@ -56,7 +57,9 @@ record Service(Path file, List<String> command, ServerConfig config) {
     static List<Path> namedFiles(Path file) {
         try {
             return EnvironmentFile.read(file).words("COMMAND").stream()
-                    .map(word -> WORKING_DIRECTORY.resolve(word.replace(OptionFile.OPTION + "=", "")).normalize())
+                    .map(word -> WORKING_DIRECTORY
+                            .resolve(word.replace(OptionFile.OPTION + "=", ""))
+                            .normalize())
                     .toList();
         } catch (IOException | InvalidPathException _) {
             // The file's own check reports this.
@@ -90,12 +93,13 @@ record Service(Path file, List<String> command, ServerConfig config) {
 
     private String name(String kind) {
         boolean isNamed = !isGeneric() && !kind.equals("cluster");
-        return Objects.requireNonNullElse(isNamed ? config.get("--name") : null, HostStatus.stem(file));
+        return Objects.requireNonNullElse(isNamed ? config.get("--name") : null, PathUtils.getBaseName(file));
     }
 
     private String unit() {
-        String stem = HostStatus.stem(file);
-        boolean isGuest = HostStatus.extension(file).equals("pair") && Files.exists(file.resolveSibling(stem + ".qemu"));
+        String stem = PathUtils.getBaseName(file);
+        boolean isGuest =
+                PathUtils.getExtension(file).equals("pair") && Files.exists(file.resolveSibling(stem + ".qemu"));
         return "%s@%s.service".formatted(isGuest ? "lockstep-vm" : "lockstep", stem);
     }
 
@@ -113,11 +117,17 @@ record Service(Path file, List<String> command, ServerConfig config) {
     }
 
     /// Asks the server's monitor. If that is impossible, the state of its unit explains why.
+    ///
+    /// A unit that has failed decides alone, because another server may have taken the monitor's address.
     Report check(Unit.Manager systemd) throws IOException, InterruptedException {
         String kind = kind();
         Address monitor = monitor(kind);
-        if (monitor == null) {
-            return withoutMonitor(kind, systemd.find(unit()));
+        Optional<Unit> unit = systemd.find(unit());
+        Optional<Unit> inactive = unit.filter(it -> !it.isActive());
+        if (inactive.isPresent() && (monitor == null || inactive.get().hasFailed())) {
+            return inactive(kind, inactive.get());
+        } else if (monitor == null) {
+            return withoutMonitor(kind, unit.isPresent());
         }
         QmpClient.Listener noEvents = new QmpClient.Listener() {};
         try (QmpClient client = isGeneric()
@@ -129,9 +139,8 @@ record Service(Path file, List<String> command, ServerConfig config) {
         } catch (QmpException e) {
             return down(kind, Health.DOWN, "unavailable", Failure.sentence(e));
         } catch (IOException e) {
-            Optional<Unit> unit = systemd.find(unit());
-            if (unit.isPresent() && !unit.get().isActive()) {
-                return inactive(kind, unit.get());
+            if (inactive.isPresent()) {
+                return inactive(kind, inactive.get());
             }
             String remedy = unit.map(it -> "run this as root, and see `journalctl -u %s`".formatted(it.word()))
                     .orElse("start the server that %s configures, or check its log".formatted(file));
@@ -139,13 +148,11 @@ record Service(Path file, List<String> command, ServerConfig config) {
         }
     }
 
-    private Report withoutMonitor(String kind, Optional<Unit> unit) {
-        if (unit.isPresent() && !unit.get().isActive()) {
-            return inactive(kind, unit.get());
-        }
-        String message = "its state is unknown, because it has no monitor; add the option --monitor in %s, and restart it"
-                .formatted(Objects.requireNonNullElse(optionFile(), file));
-        if (unit.isEmpty()) {
+    private Report withoutMonitor(String kind, boolean isRunning) {
+        String message =
+                "its state is unknown, because it has no monitor; add the option --monitor in %s, and restart it"
+                        .formatted(Objects.requireNonNullElse(optionFile(), file));
+        if (!isRunning) {
             return down(kind, Health.DOWN, "unknown", message);
         }
         boolean hasCopies = !kind.equals("server") && !kind.equals("client");
@@ -156,12 +163,13 @@ record Service(Path file, List<String> command, ServerConfig config) {
     private Report inactive(String kind, Unit unit) {
         if (unit.isChanging()) {
             String state = unit.state().equals("deactivating") ? "stopping" : "starting";
-            return down(kind, Health.CHANGING, state, "it is %s; see `systemctl status %s`".formatted(state, unit.word()));
+            return down(
+                    kind, Health.CHANGING, state, "it is %s; see `systemctl status %s`".formatted(state, unit.word()));
         }
-        if (!unit.get("Result").equals("success")) {
+        if (unit.hasFailed()) {
             return down(kind, Health.DOWN, "failed", "its service has failed; " + unit.remedy());
         }
-        boolean hasUnit = HostStatus.extension(file).equals("conf") || unit().startsWith("lockstep-vm@");
+        boolean hasUnit = PathUtils.getExtension(file).equals("conf") || unit().startsWith("lockstep-vm@");
         String start = hasUnit ? "run `systemctl enable --now %s`".formatted(unit.word()) : "start its server";
         String message = "it does not run; %s, or move %s away if it is no longer used".formatted(start, file);
         return down(kind, Health.DOWN, "stopped", message);

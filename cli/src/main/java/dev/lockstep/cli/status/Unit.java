@@ -58,6 +58,10 @@ record Unit(Map<String, String> properties) {
         return state().equals("active");
     }
 
+    boolean hasFailed() {
+        return !get("Result").equals("success");
+    }
+
     /// Whether it is starting or stopping, or waits to start. A restart after a crash does not count.
     boolean isChanging() {
         boolean hasJob = !get("Job").isEmpty() || state().equals("deactivating");

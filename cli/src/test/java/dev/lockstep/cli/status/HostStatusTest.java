@@ -1,14 +1,19 @@
 package dev.lockstep.cli.status;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.cli.status.Report.Problem;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.qmp.QmpServer;
 import java.io.IOException;
 import java.nio.file.Files;
+import java.nio.file.NoSuchFileException;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.time.Instant;
+import java.time.InstantSource;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
@@ -24,8 +29,8 @@ class HostStatusTest {
     private final Map<String, Map<String, String>> units = new HashMap<>();
 
     private List<Unit> show(String... selection) {
-        Map<String, String> properties =
-                new HashMap<>(Map.of("Id", selection[0], "ActiveState", "active", "Result", "success", "NRestarts", "0"));
+        Map<String, String> properties = new HashMap<>(
+                Map.of("Id", selection[0], "ActiveState", "active", "Result", "success", "NRestarts", "0"));
         properties.putAll(units.getOrDefault(selection[0], Map.of()));
         return List.of(new Unit(properties));
     }
@@ -36,7 +41,9 @@ class HostStatusTest {
 
     @Test
     void a_command_is_split_as_systemd_does() throws IOException {
-        Path file = write("a.conf", "\ufeff# COMMAND=no\r\nCOMMAND = \"nbd -k 'a b' \\\r\n --x=\\\"c d\\\"\"\r\nKEY=\r\nX=y z \r\n");
+        Path file = write(
+                "a.conf",
+                "\ufeff# COMMAND=no\r\nCOMMAND = \"nbd -k 'a b' \\\r\n --x=\\\"c d\\\"\"\r\nKEY=\r\nX=y z \r\n");
         EnvironmentFile variables = EnvironmentFile.read(file);
         assertEquals(List.of("nbd", "-k", "a b", "--x=c d"), variables.words("COMMAND"));
         assertEquals("", variables.get("KEY"));
@@ -54,7 +61,9 @@ class HostStatusTest {
         write("slow.conf", "COMMAND=nbd a.raw");
         write("typo.agent", "!");
         write("vm1.pair", "name = vm1\nmonitor = unix:@vm1.mon");
-        units.put("lockstep@failed.service", Map.of("ActiveState", "activating", "Result", "signal", "Job", "7", "NRestarts", "2"));
+        units.put(
+                "lockstep@failed.service",
+                Map.of("ActiveState", "activating", "Result", "signal", "Job", "7", "NRestarts", "2"));
         units.put("lockstep@node.service", Map.of("ActiveState", "inactive"));
         units.put("lockstep@slow.service", Map.of("ActiveState", "activating", "Job", "8"));
         List<Report> reports = new HostStatus(directory, this::show, List::of).check();
@@ -68,9 +77,30 @@ class HostStatusTest {
                         "server plain OK running, without a monitor",
                         "server slow CHANGING starting",
                         "agent typo DOWN unknown"),
-                reports.stream().map(it -> it.title() + " " + it.health() + " " + it.state()).toList());
+                reports.stream()
+                        .map(it -> it.title() + " " + it.health() + " " + it.state())
+                        .toList());
         assertTrue(reports.get(3).problems().toString().contains("missing.psk"));
         assertTrue(reports.get(4).problems().toString().contains("systemctl enable --now lockstep@node.service"));
+    }
+
+    @Test
+    void a_failed_service_is_reported_although_another_server_has_its_address() throws Exception {
+        write("copy.conf", "COMMAND=nbd --monitor unix:@mon b.raw");
+        write("first.conf", "COMMAND=nbd --monitor unix:@mon a.raw");
+        units.put("lockstep@copy.service", Map.of("ActiveState", "failed", "Result", "exit-code"));
+        try (QmpServer server = new QmpServer(new QmpServer.Version(0, 0, 0), InstantSource.system())) {
+            var _ = server.listen(new Address.Unix(directory.resolve("mon")));
+            List<Report> reports = new HostStatus(directory, this::show, List::of).check();
+            assertEquals(
+                    List.of("failed", "running"),
+                    reports.stream().map(Report::state).toList());
+        }
+    }
+
+    @Test
+    void a_missing_directory_is_not_a_healthy_host() {
+        assertThrows(NoSuchFileException.class, new HostStatus(directory.resolve("typo"), this::show, List::of)::check);
     }
 
     @Test
