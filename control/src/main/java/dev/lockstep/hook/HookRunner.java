@@ -11,7 +11,7 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.HashMap;
-import java.util.HashSet;
+import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
@@ -106,7 +106,8 @@ public final class HookRunner {
 
     /// Returns the processes that are still running, such as those of another user.
     private static Set<ProcessHandle> killSession(ProcessHandle leader) {
-        Set<ProcessHandle> running = new HashSet<>(Set.of(leader));
+        // The leader is signalled first. A shell that outlives its child would run its next command.
+        Set<ProcessHandle> running = new LinkedHashSet<>(Set.of(leader));
         refresh(running, leader.pid());
         // SIGTERM comes first because sudo and ssh can pass it on, unlike SIGKILL.
         running.forEach(ProcessHandle::destroy);

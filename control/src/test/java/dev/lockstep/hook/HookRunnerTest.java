@@ -1,6 +1,7 @@
 package dev.lockstep.hook;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import dev.lockstep.block.Slow;
@@ -53,6 +54,14 @@ class HookRunnerTest {
         List<String> pids = Files.readAllLines(directory.resolve("pids"));
         assertEquals(4, pids.size());
         assertEquals(List.of(), pids.stream().filter(HookRunnerTest::isRunning).toList());
+    }
+
+    @Slow
+    @Test
+    void a_script_does_not_continue_after_its_time_out() {
+        String script = "for i in $(seq 50); do sleep 600 & done; sleep 600; : >\"$DIR/continued\"";
+        assertThrows(IOException.class, () -> run(script, Duration.ofSeconds(2)));
+        assertFalse(Files.exists(directory.resolve("continued")));
     }
 
     private static boolean isRunning(String pid) {
