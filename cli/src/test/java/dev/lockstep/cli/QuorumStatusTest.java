@@ -1,6 +1,7 @@
 package dev.lockstep.cli;
 
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.io.IOException;
 import java.nio.file.Files;
@@ -22,7 +23,8 @@ class QuorumStatusTest {
         expect(0, "", "copy @source quorum:1/2:@a:@b");
         String text = expect(0, "Checksums: complete", "quorum status quorum:1/2:@a:@b");
         assertFalse(text.contains("dmission"), text);
-        expect(0, "\"checksums\":true,\"unchecked-bytes\":0", "quorum status --json quorum:1/2:@a:@b");
+        String json = expect(0, "\"checksums\":true,", "quorum status --json quorum:1/2:@a:@b");
+        assertTrue(json.contains("\"unchecked-bytes\":0,"), json);
     }
 
     @Test
