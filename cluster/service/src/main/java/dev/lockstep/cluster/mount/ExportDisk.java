@@ -200,37 +200,65 @@ public final class ExportDisk extends WaitingDisk {
         change(offset, length, null, flags, it -> it.zero(offset, length, flags));
     }
 
-    /// Logs a write before it sends it, so that the log knows every range whose content is in doubt.
     private void change(long offset, long length, @Nullable ByteBuffer data, Set<WriteFlag> flags, Request request)
             throws BlockException {
-        AtomicReference<WriteLog.@Nullable Entry> logged = new AtomicReference<>();
-        while (true) {
-            compaction.readLock().lock();
-            try (var _ = writeOrder.exclusive(offset, length)) {
-                send(it -> {
-                    // A write that waits for a connection is not logged yet, so its range can still be compared.
-                    if (logged.get() == null) {
-                        logged.set(log.append(offset, length, data, flags));
-                    }
-                    if (logged.get() != null) {
-                        request.run(it);
-                    }
-                });
-                WriteLog.Entry entry = logged.get();
-                if (entry != null) {
-                    entry.isAcknowledged = true;
-                    return;
-                }
-            } finally {
-                compaction.readLock().unlock();
-            }
-            compaction.writeLock().lock();
-            try {
-                execute(log::compact);
-            } finally {
-                compaction.writeLock().unlock();
-            }
+        while (!tryChange(offset, length, data, flags, flags.contains(WriteFlag.FUA) ? syncing(request) : request)) {
+            compactLog();
         }
+        // Only a flushed block is compared, and an idle file system may have written nothing but its superblock.
+        if (offset < WriteLog.BLOCK_BYTES) {
+            compactLog();
+        }
+    }
+
+    /// Logs a write before it sends it, so that the log knows every range whose content is in doubt. Returns false if
+    /// the log is full.
+    private boolean tryChange(
+            long offset, long length, @Nullable ByteBuffer data, Set<WriteFlag> flags, Request request)
+            throws BlockException {
+        AtomicReference<WriteLog.@Nullable Entry> logged = new AtomicReference<>();
+        compaction.readLock().lock();
+        try (var _ = writeOrder.exclusive(offset, length)) {
+            send(it -> {
+                // A write that waits for a connection is not logged yet, so its range can still be compared.
+                if (logged.get() == null) {
+                    logged.set(log.append(offset, length, data, flags));
+                }
+                if (logged.get() != null) {
+                    request.run(it);
+                }
+            });
+            WriteLog.Entry entry = logged.get();
+            if (entry != null) {
+                entry.isAcknowledged = true;
+            }
+            return entry != null;
+        } finally {
+            compaction.readLock().unlock();
+        }
+    }
+
+    private void compactLog() throws BlockException {
+        compaction.writeLock().lock();
+        try {
+            execute(syncing(log::compact));
+        } finally {
+            compaction.writeLock().unlock();
+        }
+    }
+
+    /// Repeats a sync that has found no space on a new connection, which first receives the unflushed writes. Linux
+    /// drops the cached pages that it could not write, so the server's next sync would succeed without them.
+    private static Request syncing(Request request) {
+        return it -> {
+            try {
+                request.run(it);
+            } catch (BlockException e) {
+                throw e.kind() == BlockException.Kind.NO_SPACE
+                        ? new BlockException(BlockException.Kind.GONE, e.getMessage(), e)
+                        : e;
+            }
+        };
     }
 
     /// The log cannot take a write back, and no flush could cover it.
@@ -252,7 +280,7 @@ public final class ExportDisk extends WaitingDisk {
         }
         compaction.readLock().lock();
         try {
-            execute(log::flush);
+            execute(syncing(log::flush));
         } finally {
             compaction.readLock().unlock();
         }

@@ -7,12 +7,14 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
+import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.drive.SimulatedDrive;
 import dev.lockstep.block.drive.SimulatedFile;
+import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.Exports;
@@ -29,6 +31,7 @@ import java.util.Random;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicInteger;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
@@ -73,7 +76,11 @@ class ExportDiskTest {
     }
 
     private void serve(SimulatedFile file) throws IOException {
-        server = NbdServer.start(Exports.of(new Export("disk", file.open())));
+        export(file.open());
+    }
+
+    private void export(BlockDevice device) throws IOException {
+        server = NbdServer.start(Exports.of(new Export("disk", device)));
         Address _ = server.listen(uri.address());
     }
 
@@ -189,6 +196,33 @@ class ExportDiskTest {
         disk.flush();
         image.rot(1024, ByteBuffer.wrap(new byte[] {1}));
         assertRejected(image);
+    }
+
+    /// That is all that ext4 has written when it is mounted and idle.
+    @Test
+    void another_disk_receives_nothing_after_a_write_to_the_superblock() throws Exception {
+        disk.write(0, ByteBuffer.wrap("superblock".getBytes(UTF_8)), WriteFlag.DURABLE);
+        assertRejected(drive.sparseFile(SIZE));
+    }
+
+    @Test
+    void writes_that_a_flush_without_space_has_dropped_are_sent_again() throws Exception {
+        AtomicBoolean isFull = new AtomicBoolean();
+        server.closeNow();
+        export(new FilterDevice(image.open()) {
+            @Override
+            public void flush() throws BlockException {
+                if (isFull.getAndSet(false)) {
+                    child.zero(1 << 20, 512, WriteFlag.NONE);
+                    throw new BlockException(BlockException.Kind.NO_SPACE, "the pool is full");
+                }
+                super.flush();
+            }
+        });
+        write(1 << 20, "cached");
+        isFull.set(true);
+        disk.flush();
+        assertEquals("cached", new String(image.peek(1 << 20, 6), UTF_8));
     }
 
     @Test
