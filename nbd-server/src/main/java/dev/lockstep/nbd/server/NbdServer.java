@@ -241,6 +241,14 @@ public final class NbdServer implements AutoCloseable {
                 .toList();
     }
 
+    /// Probes the clients of some exports, for up to 2 s each. That ends the connections of a host that has rebooted.
+    public void probeClients(Predicate<Export> wanted) throws InterruptedException {
+        long begin = System.nanoTime();
+        for (Connection client : clientsOf(wanted).toList()) {
+            boolean _ = client.peer.responds(begin);
+        }
+    }
+
     /// Returns the IDs of the processes that are connected to some exports through a Unix socket.
     public Set<Integer> clientProcesses(Predicate<Export> wanted) {
         return clientsOf(wanted)

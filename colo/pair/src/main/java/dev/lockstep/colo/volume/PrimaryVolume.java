@@ -16,6 +16,7 @@ import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Ownership;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.server.NbdServer;
+import dev.lockstep.runtime.Task;
 import java.nio.ByteBuffer;
 import java.util.ArrayList;
 import java.util.Collections;
@@ -216,6 +217,7 @@ public final class PrimaryVolume implements Route, AutoCloseable {
                 throw fenced(pair);
             }
             if (heldTerm == UNLESS_IN_USE && isInUse()) {
+                probeWriter();
                 throw new BlockException(Kind.DENIED, "another host is writing to the volume");
             }
             long term = acquire(group, heldTerm);
@@ -240,6 +242,15 @@ public final class PrimaryVolume implements Route, AutoCloseable {
         OpenWriter open = writer;
         Channel remote = open == null ? null : open.remote();
         return hasLocalWriters || (remote != null && !Collections.disjoint(remote.exports(), server.exportsInUse()));
+    }
+
+    /// After a power cut, a host's own old connections would reject its mount at boot. The mount tries again.
+    private void probeWriter() {
+        OpenWriter open = writer;
+        Channel remote = open == null ? null : open.remote();
+        if (remote != null) {
+            Task<?> _ = Task.run("colo-probe", () -> server.probeClients(remote.exports()::contains));
+        }
     }
 
     @Override
