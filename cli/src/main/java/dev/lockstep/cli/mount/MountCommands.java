@@ -9,6 +9,7 @@ import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.ClusterStatus;
 import dev.lockstep.cluster.call.Connection;
 import dev.lockstep.cluster.catalog.ClaimOwner;
+import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.claim.ClaimCalls;
 import dev.lockstep.cluster.claim.MountServerLink;
@@ -21,6 +22,7 @@ import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.setup.SystemServices;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.qmp.QmpException;
 import dev.lockstep.runtime.Task;
 import dev.lockstep.runtime.Time;
 import dev.lockstep.unix.MountTable;
@@ -126,6 +128,14 @@ public final class MountCommands {
                                 false,
                                 resolved.writable(),
                                 resolved.fenced()));
+            } catch (QmpException e) {
+                if (resolved.writable() && host.isOutdated()) {
+                    throw new IOException(
+                            "cannot attach %s: the mount server still runs the previous release; stop the programs that use its mounts, run `systemctl restart lockstep-mounts`, and mount them again"
+                                    .formatted(Names.quote(source)),
+                            e);
+                }
+                throw e;
             }
         }
 

@@ -5,8 +5,6 @@ import dev.lockstep.cli.common.ClusterOption;
 import dev.lockstep.cli.mount.MountCommands;
 import dev.lockstep.cli.status.Report.Problem;
 import dev.lockstep.cluster.mount.MountCalls;
-import dev.lockstep.qmp.ErrorClass;
-import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.nio.file.Path;
 import java.util.ArrayList;
@@ -27,16 +25,9 @@ record MountCheck(Unit.Manager systemd) {
                 reports.add(faulty("server", "failed", "its service has failed; " + unit.remedy()));
             }
         }
-        try {
-            MountCommands.anyHost(new ClusterOption()).list().stream()
-                    .filter(attachment -> MountCalls.isUri(attachment.source()))
-                    .forEach(attachment -> reports.add(report(attachment)));
-        } catch (QmpException e) {
-            // An upgrade does not restart the mount server, and the previous release has no list.
-            if (e.errorClass() != ErrorClass.COMMAND_NOT_FOUND) {
-                throw e;
-            }
-        }
+        MountCommands.anyHost(new ClusterOption()).list().stream()
+                .filter(attachment -> MountCalls.isUri(attachment.source()))
+                .forEach(attachment -> reports.add(report(attachment)));
         return reports;
     }
 
@@ -45,7 +36,11 @@ record MountCheck(Unit.Manager systemd) {
         String name = isMounted ? attachment.directories().getFirst() : attachment.device();
         if (attachment.failure() != null) {
             String command = "lockstep %s %s".formatted(isMounted ? "unmount" : "unmap", ShellWords.quoted(name));
-            return faulty(name, "failed", "it has failed (%s); stop its users, run `%s`, and attach it again".formatted(attachment.failure(), command));
+            return faulty(
+                    name,
+                    "failed",
+                    "it has failed (%s); stop its users, run `%s`, and attach it again"
+                            .formatted(attachment.failure(), command));
         }
         return attachment.warning() != null
                 ? faulty(name, "waiting", attachment.warning())

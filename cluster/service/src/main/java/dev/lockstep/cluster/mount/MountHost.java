@@ -9,6 +9,8 @@ import dev.lockstep.cluster.snapshot.Inventory;
 import dev.lockstep.cluster.volume.VolumeClient;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.nbd.Address;
+import dev.lockstep.qmp.ErrorClass;
+import dev.lockstep.qmp.QmpException;
 import dev.lockstep.runtime.Task;
 import dev.lockstep.unix.UnixSocket;
 import java.io.IOException;
@@ -120,14 +122,29 @@ public record MountHost(String name, Path export, Task.Work<VolumeClient> servic
         }
     }
 
-    /// Returns all mappings; none if the mount server is not running.
+    /// Returns all mappings; none if the mount server is not running or [#isOutdated].
     public List<MountCalls.Attachment> list() throws IOException, InterruptedException {
+        return tryList().orElse(List.of());
+    }
+
+    /// Whether the mount server still runs the previous release, because an upgrade does not restart it.
+    public boolean isOutdated() throws IOException, InterruptedException {
+        return tryList().isEmpty();
+    }
+
+    /// The result is empty if the mount server lacks the command.
+    private Optional<List<MountCalls.Attachment>> tryList() throws IOException, InterruptedException {
         Optional<Connection> connection = link().connect();
         if (connection.isEmpty()) {
-            return List.of();
+            return Optional.of(List.of());
         }
         try (Connection server = connection.get()) {
-            return List.of(server.call(MountCalls.LIST, Call.NOTHING));
+            return Optional.of(List.of(server.call(MountCalls.LIST, Call.NOTHING)));
+        } catch (QmpException e) {
+            if (e.errorClass() != ErrorClass.COMMAND_NOT_FOUND) {
+                throw e;
+            }
+            return Optional.empty();
         }
     }
 
