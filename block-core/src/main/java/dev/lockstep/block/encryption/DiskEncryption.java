@@ -59,7 +59,7 @@ public final class DiskEncryption {
         }
     }
 
-    /// Returns the client's disk, without I/O. Its first request runs [#unlock], and fails as that does.
+    /// Returns the client's disk, without I/O. Its first read or change runs [#unlock], and fails as that does.
     public LuksDevice layer(Gate stored) {
         return LuksDevice.thin(stored, HEADER_BYTES, () -> unlock(stored), sectorLock);
     }

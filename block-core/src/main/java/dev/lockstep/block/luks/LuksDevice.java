@@ -47,7 +47,7 @@ public final class LuksDevice implements BlockDevice, Resizable, SharedAlignment
     private final Unlocker unlocker;
     private final RangeLock sectorLock;
 
-    /// Null until the volume is unlocked. No request reaches the payload before that.
+    /// Null until the volume is unlocked. No request reads or changes the payload before that.
     private volatile @Nullable SectorCipher unlocked;
 
     /// Guards: changes of `size`.
@@ -269,7 +269,6 @@ public final class LuksDevice implements BlockDevice, Resizable, SharedAlignment
         if (!isThin) {
             return List.of(Extent.of(offset, length, Extent.Kind.DATA));
         }
-        SectorCipher _ = unlock();
         return file.extents(start + offset, length).stream()
                 .map(it -> Extent.of(it.offset() - start, it.length(), it.kind()))
                 .toList();

@@ -67,6 +67,13 @@ class DiskEncryptionTest extends BlockDeviceContract {
         assertEquals(expected, read(new Gate(LuksDevice.open(stored, KEY.getBytes(US_ASCII))), 0, 4 * MIB));
     }
 
+    /// All connections share the device for block status, so its write would keep the volume in use on that host.
+    @Test
+    void block_status_writes_no_header() throws Exception {
+        assertEquals(1, encryption(KEY).layer(stored).extents(0, 4 * MIB).size());
+        assertEquals(filled(0, HEADER_BYTES), read(stored, 0, HEADER_BYTES));
+    }
+
     @Test
     void a_wrong_or_missing_key_changes_nothing() throws Exception {
         new Gate(encryption(KEY).layer(stored)).write(0, filled(7, MIB), WriteFlag.NONE);
