@@ -23,7 +23,7 @@ public final class ClientServer implements Exports {
     /// Follows the name of a [reserved][SharedServer#setReservations] volume, for the client that may use it.
     public static final String RESERVED = "/reserved";
 
-    /// Follows the name of a volume with a [ClientLayer], for the unlisted export of its stored bytes. A reservation
+    /// Follows the name of a disk with a [ClientLayer], for the unlisted export of its stored bytes. A reservation
     /// does not apply to that export.
     public static final String ENCRYPTED = "/encrypted";
 
@@ -167,8 +167,8 @@ public final class ClientServer implements Exports {
             return answer instanceof Found(Export it) ? new Found(it.withName(name)) : answer;
         }
         ClientLayer current = layer;
-        if (current != null && name.equals(volume + ENCRYPTED)) {
-            return refusal.get().<Answer>map(Refused::new).orElseGet(this::resolveEncrypted);
+        if (current != null && name.endsWith(ENCRYPTED)) {
+            return refusal.get().<Answer>map(Refused::new).orElseGet(() -> resolveEncrypted(name));
         }
         Optional<String> reservation = server.reservation(volume);
         boolean isAdmitted = reservation.isPresent() && name.equals(volume + RESERVED);
@@ -181,9 +181,9 @@ public final class ClientServer implements Exports {
                         : offered.resolve(isAdmitted ? volume : name));
     }
 
-    private Answer resolveEncrypted() {
-        Answer answer = stored.resolve(volume);
-        return answer instanceof Found(Export it) ? new Found(it.withName(volume + ENCRYPTED)) : answer;
+    private Answer resolveEncrypted(String name) {
+        Answer answer = stored.resolve(name.substring(0, name.length() - ENCRYPTED.length()));
+        return answer instanceof Found(Export it) ? new Found(it.withName(name)) : answer;
     }
 
     @Override
@@ -214,7 +214,7 @@ public final class ClientServer implements Exports {
         if (current == null) {
             return new Connection(new Attachment(export.root(), () -> connections.remove(disconnect)), null);
         }
-        ClientLayer above = export.name().equals(volume + ENCRYPTED) ? null : layer;
+        ClientLayer above = export.name().endsWith(ENCRYPTED) ? null : layer;
         VolumeClient client =
                 current.open(above == null ? export : ((Found) stored.resolve(export.name())).export(), origin);
         BlockDevice device = above == null ? client : above.over(export.name(), new Gate(client));

@@ -26,6 +26,7 @@ import dev.lockstep.colo.machine.Mode;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.volume.AttachedVolume;
 import dev.lockstep.colo.volume.EtcdProcess;
+import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.nbd.client.RemoteOptions;
 import java.io.IOException;
@@ -50,6 +51,8 @@ class EncryptedPairTest extends LocalNodes {
     private final EncryptionKey key = key("0123456789abcdef0123456789abcdef");
     private final EncryptionKey otherKey = key("fedcba9876543210fedcba9876543210");
     private final Map<String, EncryptionKey> keys = new HashMap<>(Map.of("a", key, "b", key, "c", key));
+
+    private String diskName = "";
 
     EncryptedPairTest() throws IOException {
         layout = layout.andThen((host, it) -> it.key(keys.get(host)));
@@ -104,6 +107,19 @@ class EncryptedPairTest extends LocalNodes {
         try (RemoteDevice client = open("b")) {
             assertEquals(record(), read(client, 0));
             assertTrue(Zeroes.fill(read(client, 4096)));
+        }
+    }
+
+    @Test
+    void a_named_disk_has_an_export_below_the_encryption() throws Exception {
+        diskName = "vda";
+        startVolume("a", "b");
+        NbdUri below = new NbdUri(node("a").guestExports().getFirst().address(), "vda/encrypted");
+        try (RemoteDevice client = open("a");
+                RemoteDevice stored = RemoteDevice.open(RemoteOptions.of(below))) {
+            write(client, 0);
+            assertEquals(
+                    ByteBuffer.wrap(Files.readAllBytes(image("a")), HEADER_BYTES, 4096), read(stored, HEADER_BYTES));
         }
     }
 
@@ -207,7 +223,7 @@ class EncryptedPairTest extends LocalNodes {
 
     @Override
     Disks disks(String host) {
-        return Disks.lone(image(host), "raw");
+        return new Disks(List.of(new Disks.Disk(diskName, image(host).toString(), "raw")));
     }
 
     private Path image(String host) {
