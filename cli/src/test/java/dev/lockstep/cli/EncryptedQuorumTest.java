@@ -113,6 +113,29 @@ class EncryptedQuorumTest {
     }
 
     @Test
+    void a_running_quorum_refuses_the_backup_of_another_disk_and_a_child_beside_its_key() throws IOException {
+        quorum.create(0, "", "--size 4M @2/a.raw @3/b.raw" + KEY);
+        quorum.start(1);
+        quorum.write(1, 1, 'x');
+        quorum.runner.expect(0, "full", "backup run --monitor unix:@1/q.qmp --repo @4/repo");
+        quorum.stop(1);
+        for (String file : List.of("q.quorum", "q.psk")) {
+            Files.delete(directory.resolve("1/" + file));
+        }
+        quorum.create(0, "", "--size 4M @2/c.raw @3/d.raw --key-file @1/other.key");
+        quorum.start(1);
+        quorum.write(1, 1, 'y');
+
+        String restore = "backup restore --repo @4/repo --force nbd+unix:///q/encrypted?socket=@1/q.sock";
+        quorum.runner.expect(1, "another encrypted disk", restore);
+        quorum.assertBlock(1, 1, 'y');
+        quorum.run(1, 1, "on the same drive", "add @1/e.raw");
+        assertFalse(Files.exists(directory.resolve("1/e.raw")));
+        quorum.run(1, 0, "", "add @4/e.raw");
+        assertEquals(-1, Files.mismatch(directory.resolve("2/c.raw"), directory.resolve("4/e.raw")));
+    }
+
+    @Test
     void a_key_beside_an_image_and_a_disk_with_plain_data_are_refused() throws IOException {
         quorum.create(1, "on the same drive", "--size 4M @2/a.raw @3/b.raw --key-file @3/q.key");
         assertFalse(Files.exists(directory.resolve("3/q.key")));

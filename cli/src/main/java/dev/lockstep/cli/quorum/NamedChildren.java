@@ -1,6 +1,7 @@
 package dev.lockstep.cli.quorum;
 
 import dev.lockstep.block.quorum.member.Admission;
+import dev.lockstep.cli.common.KeyFileOption;
 import dev.lockstep.cli.common.ServerConfig;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cli.quorum.host.Child;
@@ -72,6 +73,10 @@ final class NamedChildren {
         ServiceFiles files =
                 new ServiceFiles(config.file().toAbsolutePath().resolve("..").normalize(), name());
         if (child.isOn(host())) {
+            String key = config.get(KeyFileOption.NAME);
+            if (key != null) {
+                KeyFileOption.requireApart(Path.of(key), List.of(Path.of(child.location())));
+            }
             HostSetup setup = new HostSetup(files);
             prepared.put(given, setup);
             setup.createIfMissing(Path.of(child.location()), size);

@@ -16,6 +16,7 @@ import dev.lockstep.block.file.ExclusiveDevices;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.luks.LuksVolume;
 import dev.lockstep.block.luks.ThinMark;
 import dev.lockstep.block.open.BlankCheck;
 import dev.lockstep.block.qcow2.Qcow2Device;
@@ -101,24 +102,39 @@ public final class Restorer {
         restore(repository, disk, device, overwrite, _ -> {});
     }
 
-    /// Restores a disk to an export, unless the export's clients would get cipher text or lose their encryption.
+    /// Restores a disk to an export, unless the export's clients would get cipher text or noise, or lose their
+    /// encryption.
     ///
     /// @param takesCipherText whether the export lies below the encryption of a pair, a quorum or a volume
     public static void restoreToExport(
             Repository repository, Manifest.Disk disk, BlockDevice export, boolean overwrite, boolean takesCipherText)
             throws IOException, InterruptedException {
         restore(repository, disk, export, overwrite, _ -> {}, chain -> {
+            String failed = "cannot restore %s to %s: ".formatted(disk.name(), export.description());
             if (ThinMark.isOn(chain) != takesCipherText) {
                 throw new IOException(
-                        "cannot restore %s to %s: %s"
-                                .formatted(
-                                        disk.name(),
-                                        export.description(),
-                                        takesCipherText
-                                                ? "the backup is not of an encrypted disk. Remove /encrypted from the export's name"
-                                                : "the backup holds cipher text. Restore it to a file, or to the export NAME/encrypted of a disk with the same key"));
+                        failed
+                                + (takesCipherText
+                                        ? "the backup is not of an encrypted disk. Remove /encrypted from the export's name"
+                                        : "the backup holds cipher text. Restore it to a file, or to the export NAME/encrypted of its own disk"));
+            }
+            if (takesCipherText
+                    && hasOtherHeader(
+                            new Gate(export), LuksVolume.header(chain, 0).uuid())) {
+                throw new IOException(
+                        failed
+                                + "the backup is of another encrypted disk, which has a volume key of its own. Restore it to a file, and create a new disk from that with its --key-file");
             }
         });
+    }
+
+    /// Whether a disk has the LUKS header of another volume. A blank or damaged header may be replaced.
+    private static boolean hasOtherHeader(Gate stored, String uuid) {
+        try {
+            return !LuksVolume.header(stored, 0).uuid().equals(uuid);
+        } catch (BlockException _) {
+            return false;
+        }
     }
 
     /// Compares the backup's checksums, and writes it durably to the start of an open disk, such as an NBD export.
