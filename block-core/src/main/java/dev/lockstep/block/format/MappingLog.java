@@ -299,7 +299,7 @@ public final class MappingLog {
         }
     }
 
-    /// Logs a change, or else notes that the log [#isBehind]. It makes no system call.
+    /// Logs a change, or else notes that the log [#isBehind]. It does not wait for the drive.
     public void append(long key, long one, long other) {
         if (!isEnabled) {
             return;

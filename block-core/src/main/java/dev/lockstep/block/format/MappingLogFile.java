@@ -6,6 +6,7 @@ import static java.nio.file.StandardOpenOption.WRITE;
 
 import dev.lockstep.block.posix.Libc;
 import java.io.IOException;
+import java.io.RandomAccessFile;
 import java.lang.foreign.Arena;
 import java.lang.foreign.MemorySegment;
 import java.lang.foreign.ValueLayout;
@@ -29,6 +30,8 @@ import org.jspecify.annotations.Nullable;
 ///
 /// A store hangs in its page fault while the file system is frozen. In Java code, that would stop the whole process at
 /// its next garbage collection, so the C library makes every store. It copies an aligned word in one piece.
+/// After XFS has shut down, that page fault raises `SIGBUS`, which is fatal in native code. A store therefore checks
+/// first that `fstat` succeeds. `MADV_POPULATE_WRITE` is no substitute: a freeze makes it block every `mmap` call.
 final class MappingLogFile {
     private static final long MAGIC = 0x474f4c50414d534cL; // LSMAPLOG
     private static final long VERSION = 1;
@@ -52,19 +55,33 @@ final class MappingLogFile {
     private static final int FIRST_BYTES = 256 << 10;
     private static final int BYTES_MAX = 16 << 20;
 
+    /// How long a check of the file system covers the stores to the header, whose page faults only after a write-back.
+    private static final long HEADER_CHECK_NANOS = 1_000_000;
+
     private static final Libc.Function MEMMOVE = Libc.function("memmove");
 
-    private final MemorySegment storedWord = Arena.ofAuto().allocate(ValueLayout.JAVA_LONG);
+    /// The words of the next store.
+    private final MemorySegment staged = Arena.ofAuto().allocate(ValueLayout.JAVA_LONG, RECORD_WORDS);
+
     private final MemorySegment errno = Arena.ofAuto().allocate(Libc.ERRNO_BYTES, Libc.ERRNO_BYTES);
     private final Path path;
     private final Object inode;
     private final FileChannel channel;
+
+    /// The file, for `fstat`. An interrupt would close the channel in that call.
+    private final RandomAccessFile probe;
+
     private Mapping mapping;
 
     /// The valid records are those from `first` to `end`, exclusive.
     private int first;
 
     private int end;
+
+    /// Whether the file system has shut down. No further store is made, and the log counts as full.
+    private boolean hasFailed;
+
+    private long checkedNanos = System.nanoTime();
 
     /// The contents of a log that a process has left.
     ///
@@ -89,6 +106,7 @@ final class MappingLogFile {
         try {
             var _ = channel.tryLock();
             mapping = map(FIRST_BYTES);
+            probe = new RandomAccessFile(path.toFile(), "r");
         } catch (IOException e) {
             channel.close();
             throw e;
@@ -193,7 +211,7 @@ final class MappingLogFile {
 
     /// Returns how many more records fit.
     int free() {
-        return (int) (mapping.memory().byteSize() / Long.BYTES - word(end)) / RECORD_WORDS;
+        return hasFailed ? 0 : (int) (mapping.memory().byteSize() / Long.BYTES - word(end)) / RECORD_WORDS;
     }
 
     /// Returns the number of valid records.
@@ -202,10 +220,10 @@ final class MappingLogFile {
     }
 
     void append(long key, long one, long other) {
-        long at = word(end);
-        put(at, key);
-        put(at + 1, one);
-        put(at + 2, other);
+        stage(0, key);
+        stage(1, one);
+        stage(2, other);
+        store(word(end), staged.address(), RECORD_WORDS);
         publish(first, end + 1);
     }
 
@@ -228,13 +246,18 @@ final class MappingLogFile {
     }
 
     void setTimes(long earliestMillis, long latestMillis) {
-        put(EARLIEST_AT, earliestMillis);
-        put(LATEST_AT, latestMillis);
+        stage(0, earliestMillis);
+        stage(LATEST_AT - EARLIEST_AT, latestMillis);
+        store(EARLIEST_AT, staged.address(), 2);
     }
 
     private void put(long word, long value) {
-        storedWord.set(ValueLayout.JAVA_LONG, 0, value);
-        store(word, storedWord.address(), 1);
+        stage(0, value);
+        store(word, staged.address(), 1);
+    }
+
+    private void stage(int index, long value) {
+        staged.setAtIndex(ValueLayout.JAVA_LONG, index, value);
     }
 
     /// Copies words from an address to an index of the file.
@@ -243,7 +266,23 @@ final class MappingLogFile {
         if (!target.scope().isAlive()) {
             throw new IllegalStateException(path + " is no longer mapped");
         }
-        long _ = MEMMOVE.call(errno, target.address(), source, target.byteSize(), 0, 0, 0);
+        long now = System.nanoTime();
+        if (word >= HEADER_WORDS || now - checkedNanos >= HEADER_CHECK_NANOS) {
+            checkedNanos = now;
+            hasFailed = hasFailed || hasShutDown();
+        }
+        if (!hasFailed) {
+            long _ = MEMMOVE.call(errno, target.address(), source, target.byteSize(), 0, 0, 0);
+        }
+    }
+
+    private boolean hasShutDown() {
+        try {
+            long _ = probe.length();
+            return false;
+        } catch (IOException _) {
+            return true;
+        }
     }
 
     /// Closes and deletes the file.
@@ -252,7 +291,8 @@ final class MappingLogFile {
     boolean delete() throws IOException {
         publish(0, 0);
         mapping.arena().close();
-        try (channel) {
+        try (channel;
+                probe) {
             boolean isOwn =
                     Files.exists(path) && Files.getAttribute(path, "unix:ino").equals(inode);
             if (isOwn) {
