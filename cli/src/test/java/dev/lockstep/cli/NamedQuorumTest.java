@@ -16,6 +16,7 @@ import dev.lockstep.nbd.client.RemoteDevice;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.nio.file.StandardCopyOption;
 import java.time.Duration;
 import java.util.Arrays;
 import java.util.List;
@@ -334,9 +335,47 @@ class NamedQuorumTest {
         quorum.write(2, 0, 3);
         quorum.start(1);
         eventually(1, 2, "may have writes that the other children lack");
+        quorum.run(1, 2, "`lockstep quorum verify q --repair --prefer CHILD`", "status");
         assertEquals(2, Files.readAllBytes(directory.resolve("1/disk.raw"))[0]);
 
         quorum.run(1, 0, "All children agree.", "verify --repair --prefer " + child(1));
         quorum.assertBlock(2, 0, 2);
+    }
+
+    @Test
+    void a_mirror_continues_with_an_outdated_child_as_advised() throws IOException {
+        quorum.createOn(2);
+        quorum.start(2, 1);
+        quorum.write(1, 0, 1);
+        quorum.stop(2);
+        quorum.write(1, 0, 2);
+        quorum.stop(1);
+        // The server loses its drive, so only its own state file shows the missed write.
+        Files.delete(directory.resolve("1/disk.raw"));
+        Files.delete(directory.resolve("1/disk.raw.quorum"));
+        quorum.start(2, 1);
+
+        quorum.run(1, 1, "`lockstep quorum takeover q --force --prefer CHILD`", "takeover --force");
+        quorum.stop(1);
+        quorum.run(2, 1, "cannot prefer", "takeover --force --prefer " + child(3));
+        quorum.run(2, 0, "is the server now", "takeover --force --prefer " + child(2));
+        quorum.assertBlock(2, 0, 1);
+    }
+
+    @Test
+    void a_child_with_unknown_data_is_preferred_as_advised() throws IOException {
+        writeImage("2/a.raw", 7);
+        quorum.create(0, "Created", "@2/a.raw @2/b.raw");
+        quorum.start(1);
+        quorum.awaitHealthy(1);
+        quorum.stop(1);
+        Files.delete(directory.resolve("2/b.raw.quorum"));
+        writeImage("2/other.raw", 8);
+        Files.move(directory.resolve("2/other.raw"), directory.resolve("2/b.raw"), StandardCopyOption.REPLACE_EXISTING);
+        quorum.start(1);
+
+        quorum.run(1, 2, "to keep, run `lockstep quorum verify q --repair --prefer", "status");
+        quorum.run(1, 0, "All children agree.", "verify --repair --prefer @2/b.raw");
+        quorum.assertBlock(1, 0, 8);
     }
 }

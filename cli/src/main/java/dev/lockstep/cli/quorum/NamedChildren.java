@@ -25,6 +25,9 @@ final class NamedChildren {
     private static final Set<String> DIVERGED =
             Set.of(Admission.DIVERGED.toString(), Admission.SECOND_WRITER.toString());
 
+    /// The rules that reject a child as another disk.
+    private static final Set<String> UNKNOWN = Set.of(Admission.FOREIGN.toString(), Admission.STRANGER.toString());
+
     private final ServerConfig config;
     private final Queries monitor;
 
@@ -36,10 +39,18 @@ final class NamedChildren {
         this.monitor = monitor;
     }
 
-    /// Returns whether the quorum is being served, and has no split brain.
-    boolean isServedWhole() throws IOException, InterruptedException {
+    /// Returns whether the quorum is being served, has no split brain, and has not rejected a child.
+    boolean isServedWith(String given) throws IOException, InterruptedException {
         try {
-            return status().findValuesAsString("admission").stream().noneMatch(DIVERGED::contains);
+            JsonNode status = status();
+            for (JsonNode child : status.path("children")) {
+                String rule = child.path("admission").asString("");
+                boolean isGiven = child.path("filename").asString().equals(label(given, status));
+                if (DIVERGED.contains(rule) || (isGiven && UNKNOWN.contains(rule))) {
+                    return false;
+                }
+            }
+            return true;
         } catch (QmpException _) {
             return false;
         }

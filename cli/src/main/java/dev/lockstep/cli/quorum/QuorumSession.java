@@ -141,9 +141,9 @@ record QuorumSession(
         }
     }
 
-    /// Opens a named quorum again with a child's data, if it does not start or its children have diverged.
+    /// Opens a named quorum again with a child's data, if it does not start, has diverged, or has rejected that child.
     void resolveSplitBrain(String preferred) throws IOException, InterruptedException {
-        if (named != null && !named.isServedWhole()) {
+        if (named != null && !named.isServedWith(preferred)) {
             JsonNode _ = monitor.execute(
                     "quorum-prefer",
                     Json.object().put("child", named.parse(preferred).toString()));

@@ -4,10 +4,12 @@ import dev.lockstep.cli.common.MonitorOption;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.util.concurrent.Callable;
+import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Option;
 import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
 
 /// `lockstep quorum takeover`.
 @Command(
@@ -26,12 +28,20 @@ final class TakeoverCommand implements Callable<Integer> {
                     + " mirror. Make sure that they are down. The disk lacks the writes that only they have.")
     private boolean force;
 
+    @Option(
+            names = "--prefer",
+            paramLabel = "CHILD",
+            description = "Continue with the data of this child, as HOST:PATH, although it is outdated. The writes that"
+                    + " it has missed are lost.")
+    private @Nullable String prefer;
+
     @Mixin
     private MonitorOption monitor = new MonitorOption();
 
     @Override
     public Integer call() throws IOException, InterruptedException {
-        JsonNode result = monitor.execute("quorum-takeover", Json.object().put("force", force));
+        ObjectNode request = Json.object().put("force", force);
+        JsonNode result = monitor.execute("quorum-takeover", prefer == null ? request : request.put("prefer", prefer));
         String server = result.path("server").asString();
         System.out.println(
                 result.has("rule")

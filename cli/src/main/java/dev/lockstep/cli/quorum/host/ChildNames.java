@@ -72,7 +72,12 @@ record ChildNames(HostOptions options, Layout layout) {
 
     /// Returns a name or a message for the operator.
     String display(String text) {
-        String shown = ADVICE.matcher(text).replaceAll("$0 " + Matcher.quoteReplacement(options.name()));
+        // A named quorum's commands need its service, which opens it again for a preferred child.
+        String advised = text.replace("stop the server and run ", "run ")
+                .replace(
+                        "Restart the server with all children",
+                        "Choose the data to keep with `lockstep quorum verify --repair --prefer CHILD`");
+        String shown = ADVICE.matcher(advised).replaceAll("$0 " + Matcher.quoteReplacement(options.name()));
         for (Child child : layout.members().all()) {
             String source = options.sourceOf(child);
             if (text.equals(source)) {

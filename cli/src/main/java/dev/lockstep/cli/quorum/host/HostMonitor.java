@@ -47,7 +47,10 @@ public final class HostMonitor implements Closeable {
 
     private record Takeover(
             @Argument(value = "Whether to continue although another host may have newer writes.", otherwise = "false")
-            boolean force) {}
+            boolean force,
+
+            @Argument("The child whose data is kept, although others may have newer writes.") @Nullable
+            String prefer) {}
 
     private record OneChild(
             @Argument("A path on the server, `HOST:PATH` or an NBD URI.")
@@ -115,7 +118,7 @@ public final class HostMonitor implements Closeable {
                         "quorum-prefer",
                         "Opens the quorum again, with one child's data after a split brain.",
                         child -> {
-                            host.prefer(child);
+                            var _ = host.takeOver(/* isForced= */ false, child);
                             return Json.object();
                         }),
                 new Command<>(HostLinks.EXCHANGE, "Between hosts: returns the newer layout.", Exchange.class, asked -> {
@@ -148,11 +151,14 @@ public final class HostMonitor implements Closeable {
     private JsonNode takeOver(Takeover asked) throws IOException, InterruptedException {
         try {
             ObjectNode reply = Json.object().put("server", options.host());
-            host.takeOver(asked.force()).ifPresent(rule -> reply.put("rule", rule.toString()));
+            Child preferred = asked.prefer() == null ? null : Child.parse(asked.prefer(), options.host());
+            host.takeOver(asked.force(), preferred).ifPresent(rule -> reply.put("rule", rule.toString()));
             return reply;
-        } catch (IOException e) {
-            throw new QmpException("cannot take over %s: %s"
-                    .formatted(options.name(), names().display(String.valueOf(e.getMessage()))));
+        } catch (IOException | IllegalArgumentException e) {
+            // `verify` needs a server, and there may be none.
+            String takeover = "quorum takeover " + options.name() + (asked.force() ? " --force" : "");
+            String cause = String.valueOf(e.getMessage()).replace("quorum verify --repair --prefer", takeover + " --prefer");
+            throw new QmpException("cannot take over %s: %s".formatted(options.name(), names().display(cause)));
         }
     }
 

@@ -320,32 +320,38 @@ final class QuorumHost implements Closeable {
 
     /// Makes this host the server. If it cannot open the quorum, the former server keeps that role.
     ///
+    /// @param preferred the child whose data is kept although others may have newer writes, or null
     /// @return the rule that has decided; empty if this host was serving already
-    Optional<RoleRule> takeOver(boolean isForced) throws IOException, InterruptedException {
+    Optional<RoleRule> takeOver(boolean isForced, @Nullable Child preferred) throws IOException, InterruptedException {
         role.lock();
         try {
             Set<String> responding = links.exchange();
             if (isDeposed()) {
                 release();
             }
-            if (serving != null) {
+            if (serving != null && preferred == null) {
                 return Optional.empty();
             }
             Layout before = store.get();
+            if (preferred != null && !before.members().children().contains(preferred)) {
+                throw new IOException("cannot prefer %s: the children are %s"
+                        .formatted(preferred, before.members().children()));
+            }
             Evidence asked =
                     new Evidence(before, options.host(), responding, isForced ? Request.FORCE : Request.TAKEOVER);
             if (isServer()) {
                 RoleRule rule = require(asked);
-                open(before, rule, null);
+                release();
+                open(before, rule, preferred);
                 return Optional.of(rule);
             }
-            return Optional.of(succeed(asked));
+            return Optional.of(succeed(asked, preferred));
         } finally {
             role.unlock();
         }
     }
 
-    private RoleRule succeed(Evidence asked) throws IOException, InterruptedException {
+    private RoleRule succeed(Evidence asked, @Nullable Child preferred) throws IOException, InterruptedException {
         Layout before = asked.layout();
         if (before.term() == 0) {
             throw new IOException("it has never been opened. Start it on all of its hosts first");
@@ -366,7 +372,7 @@ final class QuorumHost implements Closeable {
                 throw new IOException("%s has taken the quorum over meanwhile".formatted(ours.server()));
             }
             links.publish();
-            open(ours, rule, null);
+            open(ours, rule, preferred);
             return rule;
         } catch (IOException e) {
             if (serving == null && isServer()) {
@@ -385,24 +391,6 @@ final class QuorumHost implements Closeable {
         } catch (IOException e) {
             LOG.warn("{}: {} has not handed over: {}", options.name(), host, e.getMessage());
             return false;
-        }
-    }
-
-    /// Opens the quorum again with the data of one child, which resolves a split brain.
-    void prefer(Child child) throws IOException, InterruptedException {
-        role.lock();
-        try {
-            Set<String> responding = links.exchange();
-            Layout layout = store.get();
-            if (!layout.members().children().contains(child) || !isServer()) {
-                throw new IOException("cannot prefer %s: the children are %s, and their server is %s"
-                        .formatted(child, layout.members().children(), layout.server()));
-            }
-            RoleRule rule = require(new Evidence(layout, options.host(), responding, Request.TAKEOVER));
-            release();
-            open(layout, rule, child);
-        } finally {
-            role.unlock();
         }
     }
 
