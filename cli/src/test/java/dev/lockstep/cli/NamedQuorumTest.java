@@ -363,6 +363,22 @@ class NamedQuorumTest {
     }
 
     @Test
+    void a_server_that_was_alone_does_not_serve_its_blank_drive() throws IOException {
+        quorum.createOn(2);
+        quorum.start(2, 1);
+        quorum.write(1, 0, 1);
+        quorum.stop(2);
+        quorum.write(1, 1, 2);
+        quorum.stop(1);
+        Files.delete(directory.resolve("1/disk.raw.quorum"));
+        Files.write(directory.resolve("1/disk.raw"), new byte[4 << 20]);
+
+        quorum.start(1);
+        quorum.run(1, 1, "within reach are blank", "status");
+        quorum.run(1, 1, "within reach are blank", "takeover --force");
+    }
+
+    @Test
     void a_child_with_unknown_data_is_preferred_as_advised() throws IOException {
         writeImage("2/a.raw", 7);
         quorum.create(0, "Created", "@2/a.raw @2/b.raw");

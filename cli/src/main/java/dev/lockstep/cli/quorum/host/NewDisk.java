@@ -94,6 +94,27 @@ public final class NewDisk {
         }
     }
 
+    /// Fails if the remaining children of a quorum that has been served are all new, because they would open as a new,
+    /// empty quorum.
+    static void requireUsed(List<String> sources) throws IOException {
+        List<String> unused = new ArrayList<>();
+        for (String source : sources) {
+            try {
+                if (hasState(source) || !withData(List.of(source)).isEmpty()) {
+                    return;
+                }
+                unused.add(source);
+            } catch (IOException _) {
+                // The quorum reports a child that does not open.
+            }
+        }
+        if (!unused.isEmpty()) {
+            throw new IOException(
+                    "the children within reach are blank: %s. Start the quorum on the hosts that have the data"
+                            .formatted(String.join(", ", unused)));
+        }
+    }
+
     private static OpenImage open(String source) throws IOException {
         return OpenImage.open(QuorumTree.child(source), READING, Drivers.all());
     }

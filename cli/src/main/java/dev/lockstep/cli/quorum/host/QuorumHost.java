@@ -224,6 +224,11 @@ final class QuorumHost implements Closeable {
         exports.awaitClosed(options.ioTimeout());
         if (layout.term() == 0 && preferred == null) {
             newDisk.awaitCopies(layout, options);
+        } else if (preferred == null && rule != RoleRule.NO_RIVAL && rule != RoleRule.HANDOVER) {
+            NewDisk.requireUsed(layout.members().children().stream()
+                    .filter(it -> !links.isSilent(it.host()))
+                    .map(options::sourceOf)
+                    .toList());
         }
         OpenQuorum quorum = new OpenQuorum(options, layout.members(), preferred);
         Serving next;
