@@ -25,6 +25,7 @@ import java.time.Duration;
 import java.util.Objects;
 import java.util.Set;
 import java.util.concurrent.atomic.AtomicReference;
+import java.util.concurrent.locks.Lock;
 import java.util.concurrent.locks.ReadWriteLock;
 import java.util.concurrent.locks.ReentrantReadWriteLock;
 import org.jspecify.annotations.Nullable;
@@ -51,6 +52,12 @@ public final class ExportDisk extends WaitingDisk {
 
     /// Writes and flushes share it, and a compaction of the log excludes them.
     private final ReadWriteLock compaction = new ReentrantReadWriteLock(true);
+
+    /// FUA writes share it, and a flush holds it alone. It is taken last, and for one attempt.
+    private final ReadWriteLock syncOrder = new ReentrantReadWriteLock(true);
+
+    /// The last connection on which a flush or a FUA write has failed.
+    private volatile @Nullable BlockDevice failedSync;
 
     /// The export of the next connection.
     private volatile NbdUri uri;
@@ -202,7 +209,8 @@ public final class ExportDisk extends WaitingDisk {
 
     private void change(long offset, long length, @Nullable ByteBuffer data, Set<WriteFlag> flags, Request request)
             throws BlockException {
-        while (!tryChange(offset, length, data, flags, flags.contains(WriteFlag.FUA) ? syncing(request) : request)) {
+        Request write = flags.contains(WriteFlag.FUA) ? syncing(syncOrder.readLock(), request) : request;
+        while (!tryChange(offset, length, data, flags, write)) {
             compactLog();
         }
         // Only a flushed block is compared, and an idle file system may have written nothing but its superblock.
@@ -241,22 +249,31 @@ public final class ExportDisk extends WaitingDisk {
     private void compactLog() throws BlockException {
         compaction.writeLock().lock();
         try {
-            execute(syncing(log::compact));
+            execute(syncing(syncOrder.writeLock(), log::compact));
         } finally {
             compaction.writeLock().unlock();
         }
     }
 
-    /// Repeats a sync that has found no space on a new connection, which first receives the unflushed writes. Linux
-    /// drops the cached pages that it could not write, so the server's next sync would succeed without them.
-    private static Request syncing(Request request) {
+    /// Moves all syncs to a new connection after one has failed. It first receives the unflushed writes.
+    ///
+    /// Linux drops the cached pages that it could not write, and reports that to only one sync. A concurrent or
+    /// later flush would succeed without those pages, and the log would no longer replay them.
+    ///
+    /// @param order a lock of [#syncOrder]
+    private Request syncing(Lock order, Request request) {
         return it -> {
+            order.lock();
             try {
+                if (it.equals(failedSync)) {
+                    throw new BlockException(BlockException.Kind.GONE, "an earlier sync has failed");
+                }
                 request.run(it);
             } catch (BlockException e) {
-                throw e.kind() == BlockException.Kind.NO_SPACE
-                        ? new BlockException(BlockException.Kind.GONE, e.getMessage(), e)
-                        : e;
+                failedSync = it;
+                throw e;
+            } finally {
+                order.unlock();
             }
         };
     }
@@ -280,7 +297,7 @@ public final class ExportDisk extends WaitingDisk {
         }
         compaction.readLock().lock();
         try {
-            execute(syncing(log::flush));
+            execute(syncing(syncOrder.writeLock(), log::flush));
         } finally {
             compaction.readLock().unlock();
         }

@@ -3,6 +3,7 @@ package dev.lockstep.cluster.mount;
 import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
+import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
@@ -28,9 +29,12 @@ import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Random;
+import java.util.Set;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
+import java.util.concurrent.Semaphore;
+import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicInteger;
 import org.junit.jupiter.api.AfterEach;
@@ -223,6 +227,44 @@ class ExportDiskTest {
         isFull.set(true);
         disk.flush();
         assertEquals("cached", new String(image.peek(1 << 20, 6), UTF_8));
+    }
+
+    /// Linux reports a failed write-back to only one of the syncs of a file.
+    @Test
+    @Slow
+    @Timeout(60)
+    void a_flush_does_not_cover_writes_that_a_concurrent_sync_has_dropped() throws Exception {
+        Semaphore dropped = new Semaphore(0);
+        Semaphore flushed = new Semaphore(0);
+        AtomicBoolean isFailing = new AtomicBoolean(true);
+        server.closeNow();
+        export(new FilterDevice(image.open()) {
+            @Override
+            public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
+                if (flags.contains(WriteFlag.FUA) && isFailing.getAndSet(false)) {
+                    child.zero(1 << 20, 512, WriteFlag.NONE);
+                    dropped.release();
+                    // A flush that is sent meanwhile overtakes this reply.
+                    boolean _ = assertDoesNotThrow(() -> flushed.tryAcquire(2, TimeUnit.SECONDS));
+                    throw new BlockException(BlockException.Kind.IO, "the write-back has failed");
+                }
+                super.write(offset, source, flags);
+            }
+        });
+        write(1 << 20, "cached");
+        try (ExecutorService threads = Executors.newSingleThreadExecutor()) {
+            Future<?> durable = threads.submit(() -> {
+                disk.write(2 << 20, ByteBuffer.allocate(512), WriteFlag.DURABLE);
+                return null;
+            });
+            dropped.acquire();
+            disk.flush();
+            String afterFlush = new String(image.peek(1 << 20, 6), UTF_8);
+            flushed.release();
+            assertEquals("cached", afterFlush);
+            durable.get();
+        }
+        assertNull(disk.failure());
     }
 
     @Test
