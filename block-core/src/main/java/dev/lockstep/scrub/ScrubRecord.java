@@ -60,7 +60,8 @@ public record ScrubRecord(long completedMs, Pass last, Pass current) {
         if (!text.strip().matches("[0-9]{1,18}( [0-9]{1,18}){6}")) {
             return NONE;
         }
-        long[] numbers = Stream.of(text.strip().split(" ")).mapToLong(Long::parseLong).toArray();
+        long[] numbers =
+                Stream.of(text.strip().split(" ")).mapToLong(Long::parseLong).toArray();
         return new ScrubRecord(
                 numbers[0],
                 new Pass(numbers[1], numbers[2], numbers[3], List.of()),

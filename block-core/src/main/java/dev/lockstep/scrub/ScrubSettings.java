@@ -11,7 +11,8 @@ public record ScrubSettings(long intervalSeconds, long bytesPerSecond) {
     private static final long RATE_MIN = 1 << 20;
 
     /// The default of a quorum and of a pair.
-    public static final ScrubSettings MONTHLY = new ScrubSettings(Duration.ofDays(30).toSeconds(), 32 << 20);
+    public static final ScrubSettings MONTHLY =
+            new ScrubSettings(Duration.ofDays(30).toSeconds(), 32 << 20);
 
     public ScrubSettings {
         if (intervalSeconds < 0 || intervalSeconds > INTERVAL_MAX.toSeconds()) {

@@ -166,7 +166,8 @@ class NamedQuorumTest {
         quorum.write(1, 0, 1);
         quorum.run(1, 0, "2 of 3", "add @2/c.raw");
         quorum.stop(1);
-        for (String file : "1/q.quorum 1/q.psk 1/q.layout 2/a.raw.quorum 2/b.raw 2/b.raw.quorum 2/c.raw".split(" ", 0)) {
+        for (String file :
+                "1/q.quorum 1/q.psk 1/q.layout 2/a.raw.quorum 2/b.raw 2/b.raw.quorum 2/c.raw".split(" ", 0)) {
             Files.delete(directory.resolve(file));
         }
         quorum.create(0, "from the data in", "@2/a.raw @2/b.raw");

@@ -114,7 +114,10 @@ class QuorumReshapeTest {
         expect(0, "", "quorum add " + THREE + " @d");
         forgetServerFile();
 
-        expect(1, "the threshold 2 and these children: [@a (up to date), @b (up to date), @d", "quorum status " + MIRROR);
+        expect(
+                1,
+                "the threshold 2 and these children: [@a (up to date), @b (up to date), @d",
+                "quorum status " + MIRROR);
         expect(0, "healthy, threshold 2 of 3", "quorum status quorum:2/3:@a:@b:@d");
     }
 
@@ -138,11 +141,13 @@ class QuorumReshapeTest {
     void an_addition_counts_for_no_threshold_and_continues_after_a_restart() throws Exception {
         expect(0, "", "copy @source " + MIRROR);
         Daemon daemon = start(MIRROR);
-        List<Gate> children = List.copyOf(Objects.requireNonNull(daemon.graph().node("q")).children().values());
+        List<Gate> children = List.copyOf(
+                Objects.requireNonNull(daemon.graph().node("q")).children().values());
         children.forEach(Gate::shut);
         try {
             execute(daemon, "quorum-add", "job-id=j,node-name=q,target=@c");
-            await().untilAsserted(() -> expect(2, "threshold 1 of 2, adding a child", "quorum status" + MONITOR.stripTrailing()));
+            await().untilAsserted(() ->
+                    expect(2, "threshold 1 of 2, adding a child", "quorum status" + MONITOR.stripTrailing()));
             execute(daemon, "job-pause", "id=j");
         } finally {
             children.forEach(Gate::open);
@@ -183,7 +188,10 @@ class QuorumReshapeTest {
         Stream.of("a", "b", "c").forEach(it -> expect(0, "", "copy @source @" + it));
         export(false);
 
-        expect(1, EXPORT + " cannot grow by itself. Enlarge it by at least 1048576", "quorum resize " + WITH_EXPORT + " 2M");
+        expect(
+                1,
+                EXPORT + " cannot grow by itself. Enlarge it by at least 1048576",
+                "quorum resize " + WITH_EXPORT + " 2M");
         assertArrayEquals(data, read("a"));
 
         stopServers();
@@ -263,7 +271,8 @@ class QuorumReshapeTest {
     }
 
     private void forgetServerFile() throws IOException {
-        HostStates.usual().forget(Stream.of("@a", "@b", "@c", "@d").map(this::expand).toList());
+        HostStates.usual()
+                .forget(Stream.of("@a", "@b", "@c", "@d").map(this::expand).toList());
     }
 
     private void execute(Daemon daemon, String command, String arguments) throws Exception {

@@ -89,8 +89,10 @@ public record ServerState(Queries monitor) {
             }
             if (!pair.path("canServe").asBoolean(true)) {
                 JsonNode cause = pair.path("clients").path("waitingFor");
-                failures.add(new Fault("clients", name + ": cannot serve clients"
-                        + (cause.isString() ? " (%s)".formatted(cause.asString()) : "")));
+                failures.add(new Fault(
+                        "clients",
+                        name + ": cannot serve clients"
+                                + (cause.isString() ? " (%s)".formatted(cause.asString()) : "")));
             }
         }
         // A node of a pair reports its own disk state. Its export may reject or hold requests by design.

@@ -137,7 +137,7 @@ final class ChildDiagnosis {
                 voter.source.name(),
                 state,
                 replaced == null ? null : replaced.toString(),
- voter.isMember(),
+                voter.isMember(),
                 rule == null ? null : rule.toString(),
                 voter.faults.get(),
                 damaged,

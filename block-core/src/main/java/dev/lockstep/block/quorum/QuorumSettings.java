@@ -46,7 +46,7 @@ public record QuorumSettings(
     /// Returns the settings that the lower layers need.
     Settings forVote() {
         return new Settings(
-new AtomicInteger(options.threshold()),
+                new AtomicInteger(options.threshold()),
                 options.readPattern() != ReadPattern.FIFO,
                 options.blkverify(),
                 writes,

@@ -15,7 +15,8 @@ import dev.lockstep.block.quorum.vote.Voter;
 import java.io.IOException;
 import org.jspecify.annotations.Nullable;
 
-/// Replaces or adds one child of a quorum that may be in use. The state records the new child, so after an interruption the
+/// Replaces or adds one child of a quorum that may be in use. The state records the new child, so after an interruption
+/// the
 /// resync fills it, and the upkeep completes the replacement.
 record Replacement(ChildIo io, Membership membership, Repairer repairer) {
     /// Adds the new child.
@@ -143,7 +144,8 @@ record Replacement(ChildIo io, Membership membership, Repairer repairer) {
         } else if (wanted == null || wanted == io.settings.threshold()) {
             membership.remove(child, false);
         } else {
-            throw io.invalid("%s is not yet a member, so its removal keeps the threshold; omit --threshold".formatted(child));
+            throw io.invalid(
+                    "%s is not yet a member, so its removal keeps the threshold; omit --threshold".formatted(child));
         }
         close(child);
     }

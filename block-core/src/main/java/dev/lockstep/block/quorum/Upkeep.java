@@ -31,7 +31,8 @@ import java.util.stream.Stream;
 /// The background work of a quorum: it takes children back, resynchronises them, computes the missing checksums,
 /// scrubs, and maintains the state files.
 ///
-/// Its thread runs while the quorum has a state, an export, a fault or a schedule, so any other quorum that is never closed
+/// Its thread runs while the quorum has a state, an export, a fault or a schedule, so any other quorum that is never
+/// closed
 /// does not keep one.
 final class Upkeep {
     private static final Duration INTERVAL = Duration.ofSeconds(1);

@@ -108,7 +108,8 @@ class QuorumScrubTest extends AdmissionFixture {
         awaitScrub();
 
         assertArrayEquals(
-                new byte[] {(byte) (isRepaired ? 1 : 9)}, children.getFirst().image.peek(MIDDLE, 1));
+                new byte[] {(byte) (isRepaired ? 1 : 9)},
+                children.getFirst().image.peek(MIDDLE, 1));
         assertEquals(isRepaired, quorum.scrubStatus().differingBytes() == 0);
     }
 

@@ -130,11 +130,15 @@ final class StatusCommand implements Callable<Integer> {
             line(text, "copied", SyncReport.text(sync));
         }
         integrity(text, status.path("integrity"));
-        long diskBytes = status.path("disks").valueStream().mapToLong(it -> it.path("sizeBytes").asLong()).sum();
+        long diskBytes = status.path("disks")
+                .valueStream()
+                .mapToLong(it -> it.path("sizeBytes").asLong())
+                .sum();
         Optional<String> scrub = ScrubText.of(status.path("scrub"), diskBytes);
         scrub.ifPresent(it -> line(text, "scrub", it));
         JsonNode verification = status.path("verification");
-        if (verification.isObject() && (scrub.isEmpty() || verification.path("differingBytes").asLong() > 0)) {
+        if (verification.isObject()
+                && (scrub.isEmpty() || verification.path("differingBytes").asLong() > 0)) {
             long differing = verification.path("differingBytes").asLong();
             line(
                     text,

@@ -18,7 +18,8 @@ public final class ScrubText {
             long repaired = scrub.path("repairedBytes").asLong();
             facts.add("completed %s ago, %s"
                     .formatted(
-                            Timestamps.age(Duration.ofSeconds(scrub.path("ageSeconds").asLong())),
+                            Timestamps.age(
+                                    Duration.ofSeconds(scrub.path("ageSeconds").asLong())),
                             repaired + differing == 0 ? "no damage" : "repaired " + repaired + " bytes"));
         }
         long progress = scrub.path("progressBytes").asLong();

@@ -31,7 +31,8 @@ abstract class ChangeCommand implements Callable<Integer> {
             throw new UsageError("too many arguments: only the quorum may precede '%s'".formatted(operands.get(1)));
         }
         try (Interruption _ = new Interruption();
-                QuorumSession session = arguments.open(operands.size() == 2 ? operands.getFirst() : null, false, null)) {
+                QuorumSession session =
+                        arguments.open(operands.size() == 2 ? operands.getFirst() : null, false, null)) {
             JsonNode quorum = change(session, operands.getLast());
             if (!arguments.isJson() && !quorum.path("healthy").asBoolean()) {
                 System.out.println(QuorumText.status(quorum));
@@ -48,9 +49,12 @@ abstract class ChangeCommand implements Callable<Integer> {
 
     /// Describes the threshold after a change of the children.
     static String shape(JsonNode quorum) {
-        String text = "The threshold is %s of %d.".formatted(quorum.path("vote-threshold"), quorum.path("children").size());
+        String text = "The threshold is %s of %d."
+                .formatted(
+                        quorum.path("vote-threshold"), quorum.path("children").size());
         return quorum.path("state-files").isEmpty()
-                ? text + " The quorum has no state file, so start it as " + quorum.path("name").asString()
+                ? text + " The quorum has no state file, so start it as "
+                        + quorum.path("name").asString()
                 : text;
     }
 }

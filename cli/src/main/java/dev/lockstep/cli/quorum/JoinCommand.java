@@ -60,7 +60,9 @@ final class JoinCommand implements Callable<Integer> {
     /// The name and the ports were chosen on another host, so they may be in use on this one.
     private static void requireNew(ServiceFiles files, Invitation quorum) throws IOException {
         Path key = files.file(".psk");
-        if (Files.exists(files.stateFile(".layout")) && Files.exists(key) && Files.readString(key).equals(quorum.key())) {
+        if (Files.exists(files.stateFile(".layout"))
+                && Files.exists(key)
+                && Files.readString(key).equals(quorum.key())) {
             throw new IOException("this host has already joined the quorum '%s'. Start it with `%s`"
                     .formatted(quorum.name(), HostSetup.startCommand(files)));
         }

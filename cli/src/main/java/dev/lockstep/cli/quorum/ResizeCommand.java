@@ -76,7 +76,8 @@ final class ResizeCommand extends ChangeCommand {
             return below;
         }
         String name = "above" + below.replace("#", "");
-        ObjectNode layer = (ObjectNode) JsonOptions.json(image.with("file", below).with("node-name", name));
+        ObjectNode layer =
+                (ObjectNode) JsonOptions.json(image.with("file", below).with("node-name", name));
         JsonNode _ = session.monitor().execute("blockdev-add", layer);
         return name;
     }

@@ -103,7 +103,8 @@ record Alarm(Map<String, Issue> issues) {
         issues.values().removeIf(it -> it.absences > MEMORY_ROUNDS);
 
         List<Issue> unresolved = unresolved();
-        if (unresolved.stream().anyMatch(it -> Math.abs(now.getEpochSecond() - it.mentioned) >= REMINDER_INTERVAL.toSeconds())) {
+        if (unresolved.stream()
+                .anyMatch(it -> Math.abs(now.getEpochSecond() - it.mentioned) >= REMINDER_INTERVAL.toSeconds())) {
             unresolved.forEach(issue -> changes.add(change(Event.REMINDER, issue, now)));
         }
         return changes;
@@ -143,7 +144,9 @@ record Alarm(Map<String, Issue> issues) {
 
     /// Returns the announced problems that were present in the last round, or whose service was down.
     List<Issue> unresolved() {
-        return issues.values().stream().filter(it -> it.isOpen() && it.absences == 0).toList();
+        return issues.values().stream()
+                .filter(it -> it.isOpen() && it.absences == 0)
+                .toList();
     }
 
     private static Change change(Event event, Issue issue, Instant now) {

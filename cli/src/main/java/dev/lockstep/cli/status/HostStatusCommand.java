@@ -60,7 +60,8 @@ public final class HostStatusCommand implements Callable<Integer> {
         ArrayNode rows = Json.array();
         json(reports).forEach(report -> {
             ObjectNode row = rows.addObject();
-            List.of("name", "kind", "health", "state").forEach(key -> row.set(key.toUpperCase(Locale.ROOT), report.path(key)));
+            List.of("name", "kind", "health", "state")
+                    .forEach(key -> row.set(key.toUpperCase(Locale.ROOT), report.path(key)));
         });
         StringBuilder problems = new StringBuilder();
         for (Report report : reports) {

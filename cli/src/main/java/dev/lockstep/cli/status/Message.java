@@ -29,7 +29,10 @@ record Message(String event, String host, String subject, String body) {
 
     /// @param changes at least one
     static Message of(String host, List<Change> changes) {
-        Event event = changes.stream().map(Change::event).min(Comparator.naturalOrder()).orElseThrow();
+        Event event = changes.stream()
+                .map(Change::event)
+                .min(Comparator.naturalOrder())
+                .orElseThrow();
         String titles = changes.stream()
                 .filter(change -> change.event() == event)
                 .map(Change::title)
@@ -37,7 +40,8 @@ record Message(String event, String host, String subject, String body) {
                 .collect(Collectors.joining(", "));
         String word = event.name().toLowerCase(Locale.ROOT);
         String subject = "Lockstep %s on %s: %s".formatted(word, host, titles).replaceAll("[^ -~]|=(?=\\?)", "?");
-        String body = changes.stream().map(it -> it.time() + " " + line(it) + "\n\n").collect(Collectors.joining());
+        String body =
+                changes.stream().map(it -> it.time() + " " + line(it) + "\n\n").collect(Collectors.joining());
         return new Message(
                 word,
                 host,
@@ -72,8 +76,10 @@ record Message(String event, String host, String subject, String body) {
                 Content-Type: text/plain; charset=UTF-8
                 Content-Transfer-Encoding: 8bit
 
-                %s""".formatted(String.join(", ", addresses), subject, body.replaceAll("(?=.{801})(.{1,800} |.{800})", "$1\n"));
-        List<String> command = Stream.concat(Stream.of(sendmail.toString(), "-i", "--"), addresses.stream()).toList();
+                %s""".formatted(
+                        String.join(", ", addresses), subject, body.replaceAll("(?=.{801})(.{1,800} |.{800})", "$1\n"));
+        List<String> command = Stream.concat(Stream.of(sendmail.toString(), "-i", "--"), addresses.stream())
+                .toList();
         HookRunner.run(command, Map.of(), text, DELIVERY_TIMEOUT);
     }
 

@@ -77,7 +77,8 @@ public final class MonitorCommand implements Callable<Integer> {
         Path file = ServerConfig.directory().resolve(DEFAULT_CONFIG);
         return Files.notExists(file) || Stream.of(arguments).anyMatch(it -> it.startsWith(OptionFile.OPTION))
                 ? arguments
-                : Stream.concat(Stream.of(arguments), Stream.of(OptionFile.OPTION + "=" + file)).toArray(String[]::new);
+                : Stream.concat(Stream.of(arguments), Stream.of(OptionFile.OPTION + "=" + file))
+                        .toArray(String[]::new);
     }
 
     @Override
@@ -105,7 +106,8 @@ public final class MonitorCommand implements Callable<Integer> {
         Map<String, Message.Channel> channels = new TreeMap<>();
         for (String address : addresses) {
             if (!address.matches("(?!-)[!-~]+")) {
-                throw new UsageError("--mail takes one address, such as root or storage@example.org; repeat it for more");
+                throw new UsageError(
+                        "--mail takes one address, such as root or storage@example.org; repeat it for more");
             }
         }
         if (command == null || !addresses.isEmpty()) {
@@ -126,7 +128,9 @@ public final class MonitorCommand implements Callable<Integer> {
             try {
                 channel.getValue().deliver(Message.of(host, List.of(change)));
             } catch (IOException e) {
-                throw new IOException("cannot send the test message through %s: %s".formatted(channel.getKey(), Failure.sentence(e)), e);
+                throw new IOException(
+                        "cannot send the test message through %s: %s".formatted(channel.getKey(), Failure.sentence(e)),
+                        e);
             }
             System.out.printf("Sent a test message through %s.%n", channel.getKey());
         }
@@ -147,7 +151,8 @@ public final class MonitorCommand implements Callable<Integer> {
             } catch (IOException e) {
                 // Without the last reports, their problems would count as resolved.
                 reports = new ArrayList<>(known);
-                reports.add(Report.unexamined("", "directory", "configuration", Report.Health.DOWN, "", Failure.sentence(e)));
+                reports.add(Report.unexamined(
+                        "", "directory", "configuration", Report.Health.DOWN, "", Failure.sentence(e)));
             }
             idle.acquire();
             try {

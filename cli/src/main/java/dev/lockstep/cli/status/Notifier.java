@@ -67,7 +67,8 @@ final class Notifier {
             for (String name : channels.keySet()) {
                 List<Change> backlog = state.undelivered().computeIfAbsent(name, _ -> new ArrayList<>());
                 backlog.addAll(changes);
-                backlog.subList(0, Math.max(0, backlog.size() - Math.max(BACKLOG_MAX, changes.size()))).clear();
+                backlog.subList(0, Math.max(0, backlog.size() - Math.max(BACKLOG_MAX, changes.size())))
+                        .clear();
             }
             waiting.clear();
             save();

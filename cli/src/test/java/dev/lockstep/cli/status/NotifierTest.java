@@ -92,7 +92,9 @@ class NotifierTest {
         pass(10, quorum("a.raw failed", "b.raw offline"));
         pass(10, HEALTHY);
         assertEvents("problem", "problem", "problem", "recovery");
-        assertTrue(mails.getLast().body().matches("(?s).*resolved. It was: a.raw failed.*resolved. It was: b.raw offline.*"));
+        assertTrue(mails.getLast()
+                .body()
+                .matches("(?s).*resolved. It was: a.raw failed.*resolved. It was: b.raw offline.*"));
     }
 
     @Test
@@ -100,7 +102,9 @@ class NotifierTest {
         pass(2, DEGRADED);
         pass(20, DEGRADED, Report.unexamined("vm1.conf", "vm1", "pair", Health.DOWN, "", "it does not run"));
         assertEvents("problem");
-        assertEquals("Lockstep problem on alpha: quorum db, pair vm1", mails.getFirst().subject());
+        assertEquals(
+                "Lockstep problem on alpha: quorum db, pair vm1",
+                mails.getFirst().subject());
         pass(2, DEGRADED);
         pass(20, HEALTHY);
         assertEvents("problem", "recovery");
@@ -166,7 +170,9 @@ class NotifierTest {
     @Test
     void names_stay_text() throws InterruptedException {
         pass(10, Report.unexamined("x", "é\r\nBcc: x =?utf-8?q?y?=", "pair", Health.DOWN, "", "a\n.\nb"));
-        assertEquals("Lockstep problem on alpha: pair ?\\015\\nBcc: x ??utf-8?q?y?=", mails.getFirst().subject());
+        assertEquals(
+                "Lockstep problem on alpha: pair ?\\015\\nBcc: x ??utf-8?q?y?=",
+                mails.getFirst().subject());
         assertTrue(mails.getFirst().body().contains("a\\n.\\nb"));
     }
 }

@@ -99,7 +99,7 @@ public record Status(
             @Nullable Verification verification,
             @Nullable Replicas replicas,
             @Nullable Integrity integrity,
-@Nullable ScrubStatus scrub) {}
+            @Nullable ScrubStatus scrub) {}
 
     /// The members of a volume that has a membership record, or is configured to get one.
     ///

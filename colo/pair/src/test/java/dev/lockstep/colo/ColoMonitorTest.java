@@ -246,7 +246,8 @@ class ColoMonitorTest {
                             "cd",
                             null,
                             null,
-                            null, null));
+                            null,
+                            null));
         }
 
         public long checkpoint() {

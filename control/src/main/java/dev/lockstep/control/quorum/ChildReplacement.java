@@ -55,7 +55,8 @@ record ChildReplacement(
         try {
             run(true, progress, (next, preparation) -> quorum.replace(old.name(), next, preparation, progress));
         } catch (IOException e) {
-            throw new IOException("cannot replace %s with %s: %s".formatted(old.name(), target, FileErrors.describe(e)), e);
+            throw new IOException(
+                    "cannot replace %s with %s: %s".formatted(old.name(), target, FileErrors.describe(e)), e);
         }
     }
 
@@ -101,7 +102,7 @@ record ChildReplacement(
             }
         } catch (IOException e) {
             undoing.run();
-throw e;
+            throw e;
         }
     }
 

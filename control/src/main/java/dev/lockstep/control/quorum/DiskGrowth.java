@@ -38,7 +38,8 @@ record DiskGrowth(Graph graph, NodeCommands nodes, QuorumDevice quorum, List<Nod
             // Nothing uses the quorum, so nothing shows its format.
             FormatGuess guess = FormatGuess.of(graph, layers.getFirst());
             if (guess.signature() != ImageFormat.RAW && guess.rule() != FormatGuess.Rule.NAMED_RAW) {
-                throw new QmpException("cannot resize: the quorum seems to hold an image with a format. Pass that format with -f, or -f raw");
+                throw new QmpException(
+                        "cannot resize: the quorum seems to hold an image with a format. Pass that format with -f, or -f raw");
             }
         }
         long before = layers.getLast().device().size();
@@ -56,7 +57,8 @@ record DiskGrowth(Graph graph, NodeCommands nodes, QuorumDevice quorum, List<Nod
     void run(long bytes, Progress progress) throws IOException {
         Node top = layers.getLast();
         // Unlike LUKS, a format with tables grows its file only as it is written.
-        boolean hasTables = layers.stream().map(Node::driver).anyMatch(it -> Formats.isFormat(it) && !it.equals("luks"));
+        boolean hasTables =
+                layers.stream().map(Node::driver).anyMatch(it -> Formats.isFormat(it) && !it.equals("luks"));
         if (!hasTables) {
             quorum.prepareGrowth(quorum.size() + bytes - top.device().size(), progress);
         }

@@ -89,24 +89,42 @@ public final class QuorumCommands {
 
     /// Arguments of `quorum-add`.
     record Addition(
-            @Argument("The job ID. The job remains until `job-dismiss`.") String jobId,
+            @Argument("The job ID. The job remains until `job-dismiss`.")
+            String jobId,
+
             @Argument("The quorum.") String nodeName,
-            @Argument("The path, URI or `json:` name of the new child. A missing file is created.") String target,
-            @Argument("The threshold once the child is filled. By default, a majority stays one.") @Nullable Long threshold,
-            @Argument(value = "Whether to overwrite a target that contains data.", otherwise = "false") boolean force) {}
+
+            @Argument("The path, URI or `json:` name of the new child. A missing file is created.")
+            String target,
+
+            @Argument("The threshold once the child is filled. By default, a majority stays one.") @Nullable
+            Long threshold,
+
+            @Argument(value = "Whether to overwrite a target that contains data.", otherwise = "false")
+            boolean force) {}
 
     /// Arguments of `quorum-remove`.
     record Removal(
-            @Argument("The job ID. The job remains until `job-dismiss`.") String jobId,
+            @Argument("The job ID. The job remains until `job-dismiss`.")
+            String jobId,
+
             @Argument("The quorum.") String nodeName,
-            @Argument("The file name or URI of the child to remove.") String child,
-            @Argument("The new threshold. By default, a majority stays one, but 2 of 3 become 1 of 2.") @Nullable Long threshold) {}
+
+            @Argument("The file name or URI of the child to remove.")
+            String child,
+
+            @Argument("The new threshold. By default, a majority stays one, but 2 of 3 become 1 of 2.") @Nullable
+            Long threshold) {}
 
     /// Arguments of `quorum-resize`.
     record Growth(
-            @Argument("The job ID. The job remains until `job-dismiss`.") String jobId,
+            @Argument("The job ID. The job remains until `job-dismiss`.")
+            String jobId,
+
             @Argument("The quorum.") String nodeName,
-            @Argument("The new size in bytes, above any format or encryption.") long size) {}
+
+            @Argument("The new size in bytes, above any format or encryption.")
+            long size) {}
 
     /// @param objects the secrets with which new children are encrypted
     public QuorumCommands(Names names, NodeCommands nodes, JobCommands jobs, Registry drivers, UserObjects objects) {
@@ -166,7 +184,9 @@ public final class QuorumCommands {
         for (Node node : graph.nodes()) {
             if (node.bare() instanceof QuorumDevice quorum) {
                 ObjectNode entry = new QuorumReport(graph).quorum(node, quorum).put("name", name(node, quorum));
-                entry.put("virtual-size", DiskGrowth.layersOf(graph, node).getLast().device().size());
+                entry.put(
+                        "virtual-size",
+                        DiskGrowth.layersOf(graph, node).getLast().device().size());
                 Long bytes = undecided.get(quorum);
                 if (bytes != null) {
                     entry.putObject("last-verify").put("undecided-bytes", bytes);
@@ -245,7 +265,8 @@ public final class QuorumCommands {
                 .filter(ChildReplacement::isWorking)
                 .findFirst()
                 .orElseGet(quorum.status()::getFirst);
-        var addition = new ChildReplacement(graph, node, quorum, nodes, drivers, objects, model, asked.target(), asked.force());
+        var addition = new ChildReplacement(
+                graph, node, quorum, nodes, drivers, objects, model, asked.target(), asked.force());
         changeChildren(asked.jobId(), "quorum-add", node, job -> {
             if (begun != null && !begun.isMember() && begun.replaces() == null) {
                 quorum.resumeAddition(begun.name(), wanted, replacementProgress(job));

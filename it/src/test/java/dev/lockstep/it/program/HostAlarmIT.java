@@ -53,7 +53,8 @@ class HostAlarmIT {
                 directory.resolve("sendmail"), "#!/bin/sh\n{ echo \"$*\"; cat; } >>%s/mails\n".formatted(directory));
         Files.setPosixFilePermissions(sendmail, PosixFilePermissions.fromString("rwx------"));
         Files.createFile(directory.resolve("mails"));
-        Files.writeString(directory.resolve("monitor.options"), "mail = ops@example.org\ninterval = 0.1\nstate = " + directory);
+        Files.writeString(
+                directory.resolve("monitor.options"), "mail = ops@example.org\ninterval = 0.1\nstate = " + directory);
         Map<String, String> host =
                 Map.of("LOCKSTEP_CONFIG_DIR", directory.toString(), "PATH", directory + ":" + System.getenv("PATH"));
         for (String image : List.of("a.raw", "b.raw", "c.raw")) {
@@ -61,7 +62,9 @@ class HostAlarmIT {
         }
         String child = "nbd -t -e 0 -f raw -k @c.sock @c.raw";
         try (Lockstep first = Lockstep.start(words(child));
-                Lockstep _ = service("db", "nbd -t -f raw -k @db.sock --monitor unix:@db.mon quorum:2/3:@a.raw:@b.raw:nbd+unix:///?socket=@c.sock")) {
+                Lockstep _ = service(
+                        "db",
+                        "nbd -t -f raw -k @db.sock --monitor unix:@db.mon quorum:2/3:@a.raw:@b.raw:nbd+unix:///?socket=@c.sock")) {
             assertTrue(Lockstep.run(host, "status").expectSuccess().output().contains("3 of 3 children healthy"));
             first.kill9();
             Process monitor = Lockstep.launch(directory.resolve("log"), host, "monitor");
@@ -72,7 +75,9 @@ class HostAlarmIT {
                 monitor = Lockstep.launch(directory.resolve("log"), host, "monitor");
                 Peer.Result status = Lockstep.run(host, "status");
                 assertEquals(2, status.exit());
-                assertTrue(status.output().matches("(?s).*2 of 3 children healthy.*quorum db: .*c.sock.*"), status.output());
+                assertTrue(
+                        status.output().matches("(?s).*2 of 3 children healthy.*quorum db: .*c.sock.*"),
+                        status.output());
                 try (Lockstep _ = Lockstep.start(words(child))) {
                     assertEquals(List.of("problem quorum db", "recovery quorum db"), awaitSubjects(2));
                 }
@@ -80,18 +85,24 @@ class HostAlarmIT {
                 monitor.destroyForcibly().waitFor();
             }
         }
-        assertEquals("-i -- ops@example.org", Files.readAllLines(directory.resolve("mails")).getFirst());
+        assertEquals(
+                "-i -- ops@example.org",
+                Files.readAllLines(directory.resolve("mails")).getFirst());
     }
 
     @Test
     @NeedsRoot
     void a_device_that_waits_for_its_server_needs_attention() throws IOException {
-        Map<String, String> host =
-                Map.of("LOCKSTEP_CONFIG_DIR", Files.createDirectory(directory.resolve("host")).toString());
+        Map<String, String> host = Map.of(
+                "LOCKSTEP_CONFIG_DIR",
+                Files.createDirectory(directory.resolve("host")).toString());
         Files.write(directory.resolve("a.raw"), new byte[1 << 20]);
         try (Lockstep export = Lockstep.start(words("nbd -t -e 0 -f raw -k @a.sock @a.raw"));
                 Lockstep _ = Lockstep.start(host, "cluster", "serve-mounts")) {
-            String device = Lockstep.run(host, "map", export.uri()).expectSuccess().output().strip();
+            String device = Lockstep.run(host, "map", export.uri())
+                    .expectSuccess()
+                    .output()
+                    .strip();
             try {
                 String healthy = Lockstep.run(host, "status").expectSuccess().output();
                 assertTrue(healthy.contains(device), healthy);
@@ -111,7 +122,9 @@ class HostAlarmIT {
         try (Hosts hosts = Hosts.withPackage(directory, "alpha")) {
             Host host = hosts.get("alpha");
             host.run("dpkg -i dist/lockstep_*.deb; systemctl is-active lockstep-monitor");
-            assertTrue(host.attempt("lockstep monitor --test").expectErrorLine().contains("install a mail transfer agent"));
+            assertTrue(host.attempt("lockstep monitor --test")
+                    .expectErrorLine()
+                    .contains("install a mail transfer agent"));
             host.run("""
                 printf '#!/bin/sh\\ncat >>/var/mail/root\\n' >/usr/sbin/sendmail; chmod +x /usr/sbin/sendmail
                 lockstep monitor --test; grep 'Subject: Lockstep test on alpha' /var/mail/root
@@ -129,7 +142,9 @@ class HostAlarmIT {
             host.eventually("lockstep colo promote vm1");
             host.eventually("lockstep status");
             String healthy = host.run("systemctl start lockstep-backup@vm1; lockstep status");
-            assertTrue(healthy.matches("(?s).*agent +ok +protected.*1 of 1 machines.*primary, running.*last at .*"), healthy);
+            assertTrue(
+                    healthy.matches("(?s).*agent +ok +protected.*1 of 1 machines.*primary, running.*last at .*"),
+                    healthy);
 
             // systemd forgets a failure at a reboot, as it does with reset-failed.
             String broken = host.run("""
@@ -154,7 +169,8 @@ class HostAlarmIT {
                 journalctl -u lockstep-monitor | grep 'hub hub: it does not run'
                 grep -F "$(</usr/lib/lockstep/release)/" /proc/$(systemctl show -P MainPID lockstep-monitor)/cmdline
                 systemctl start lockstep@{hub,peer}""");
-            host.eventually("grep 'agent vm2: resolved' /var/mail/root; grep 'resolved.*degraded\\|resolved.*syncing' /var/mail/root");
+            host.eventually(
+                    "grep 'agent vm2: resolved' /var/mail/root; grep 'resolved.*degraded\\|resolved.*syncing' /var/mail/root");
             host.run("""
                 systemctl disable --now lockstep-monitor; dpkg -i dist/lockstep_*.deb
                 if systemctl is-active lockstep-monitor; then false; fi

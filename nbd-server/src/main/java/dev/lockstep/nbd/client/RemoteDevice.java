@@ -45,7 +45,8 @@ import org.jspecify.annotations.Nullable;
 /// The device fails permanently if the export returns smaller or with fewer capabilities, if it has lost writes
 /// that were acknowledged but not flushed, or if the server violates the protocol. If the export returns larger, the
 /// device keeps its old size.
-public final class RemoteDevice implements Startable, Abortable, ExportClient, ImageSite.Provider, ImagePin.Target, Resizable.Export {
+public final class RemoteDevice
+        implements Startable, Abortable, ExportClient, ImageSite.Provider, ImagePin.Target, Resizable.Export {
     /// The longest zero, discard or status request with a compact header, whose length ends before
     /// 4 GiB.
     private static final long COMPACT_RANGE_MAX = 1 << 30;
@@ -475,7 +476,10 @@ public final class RemoteDevice implements Startable, Abortable, ExportClient, I
     public void growBy(long bytes) throws BlockException {
         long size = Math.ceilDiv(size() + bytes, export.minimumBlock()) * export.minimumBlock();
         // A request that was repeated on a new connection could reach another image.
-        connections.pick().startRequest(NbdProtocol.CMD_RESIZE, 0, size, 0, null).await();
+        connections
+                .pick()
+                .startRequest(NbdProtocol.CMD_RESIZE, 0, size, 0, null)
+                .await();
     }
 
     @Override

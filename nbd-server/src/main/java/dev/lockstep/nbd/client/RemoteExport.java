@@ -121,7 +121,8 @@ public record RemoteExport(
     /// Returns why a request is invalid for this export, or null if it is valid.
     @Nullable
     String refusal(int command, int requestFlags, long offset, long length) {
-        if (command == ClientRequest.NOTHING || (command == NbdProtocol.CMD_RESIZE && has(NbdProtocol.FLAG_SEND_RESIZE))) {
+        if (command == ClientRequest.NOTHING
+                || (command == NbdProtocol.CMD_RESIZE && has(NbdProtocol.FLAG_SEND_RESIZE))) {
             return null;
         }
         if (!knows(command)) {

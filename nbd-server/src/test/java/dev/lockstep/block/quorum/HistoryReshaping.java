@@ -34,7 +34,12 @@ record HistoryReshaping(HistoryRig rig, HistoryGuest guest, HistoryOperator oper
             leaving.detach();
             operator.flush();
         }
-        change("remove " + leaving, members, threshold, raised, () -> rig.server().quorum.detach(leaving.name(), threshold));
+        change(
+                "remove " + leaving,
+                members,
+                threshold,
+                raised,
+                () -> rig.server().quorum.detach(leaving.name(), threshold));
         rig.affected = null;
         operator.recover();
         leaving.detach();

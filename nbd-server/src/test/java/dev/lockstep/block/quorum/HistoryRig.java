@@ -166,7 +166,10 @@ final class HistoryRig implements AutoCloseable {
     /// Returns the members, and the other child of a [#succession].
     List<HistoryChild> childrenInUse() {
         Stream<HistoryChild> pair = Stream.ofNullable(succession).flatMap(it -> Stream.of(it.old, it.next));
-        return Stream.of(children.stream(), pair, Stream.ofNullable(added)).flatMap(it -> it).distinct().toList();
+        return Stream.of(children.stream(), pair, Stream.ofNullable(added))
+                .flatMap(it -> it)
+                .distinct()
+                .toList();
     }
 
     <T> T any(List<T> choices) {
@@ -253,7 +256,9 @@ final class HistoryRig implements AutoCloseable {
     void followSuccession() {
         if (unedited != null) {
             children.clear();
-            Stream.concat(unedited.stream(), Stream.ofNullable(added)).filter(server()::hasMember).forEach(children::add);
+            Stream.concat(unedited.stream(), Stream.ofNullable(added))
+                    .filter(server()::hasMember)
+                    .forEach(children::add);
         }
         if (succession != null) {
             Collections.replaceAll(children, succession.next, succession.old);

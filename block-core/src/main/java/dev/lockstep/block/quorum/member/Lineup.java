@@ -141,12 +141,15 @@ final class Lineup {
                 voter.isJoining &= !isListed;
                 boolean hasLeft = !isListed && voter.isMember() && roster.hasRemoved(Voter.placeOf(voter.source));
                 if (hasLeft && !isPreferred(voter)) {
-                    Stream.of(child.state()).filter(it -> record.equals(it.record())).forEach(witnesses::add);
+                    Stream.of(child.state())
+                            .filter(it -> record.equals(it.record()))
+                            .forEach(witnesses::add);
                     kept.remove(child);
                     drop(voter);
                 }
             }
-            int members = (int) kept.stream().filter(it -> it.voter().isMember()).count();
+            int members =
+                    (int) kept.stream().filter(it -> it.voter().isMember()).count();
             isReshaped |= members != commanded.members();
             checkComplete(record, kept, members);
             io.settings.presentThreshold().set(thresholdFor(record));
@@ -166,10 +169,11 @@ final class Lineup {
 
     /// Returns the newest record of the quorum that lists most of the children, or null if none lists any.
     private @Nullable StateRecord newestRecord(List<Arrival> arrivals) {
-        ToLongFunction<StateRecord> listed =
-                record -> arrivals.stream().filter(it -> record.lists(it.image())).count();
+        ToLongFunction<StateRecord> listed = record ->
+                arrivals.stream().filter(it -> record.lists(it.image())).count();
         // The children may have been restored together, and the server's file would then describe a later time.
-        boolean needsServers = isReshaped || arrivals.stream().anyMatch(it -> it.state().record() == null);
+        boolean needsServers =
+                isReshaped || arrivals.stream().anyMatch(it -> it.state().record() == null);
         List<StateRecord> records = Stream.concat(
                         arrivals.stream().map(Arrival::state), needsServers ? Stream.of(contents) : Stream.empty())
                 .flatMap(it -> Stream.ofNullable(it.record()))
@@ -187,10 +191,12 @@ final class Lineup {
     private void checkComplete(StateRecord record, List<Arrival> kept, int members) throws BlockException {
         boolean lacksAdded = record.extension().successions().stream()
                 .filter(it -> it.replaces() == 0)
-                .anyMatch(added -> kept.stream().noneMatch(it -> imageOf(record, added.id()).isSame(it.image())));
+                .anyMatch(added -> kept.stream()
+                        .noneMatch(it -> imageOf(record, added.id()).isSame(it.image())));
         if (lacksAdded && members < record.memberCount() && io.settings.preferred() == null) {
-            throw io.invalid("cannot open: a child has been added, so start the quorum with the threshold %d and these children: %s"
-                    .formatted(record.extension().roster().threshold(), record.children()));
+            throw io.invalid(
+                    "cannot open: a child has been added, so start the quorum with the threshold %d and these children: %s"
+                            .formatted(record.extension().roster().threshold(), record.children()));
         }
     }
 
@@ -206,7 +212,8 @@ final class Lineup {
         StateRecord record = contents.record();
         List<Succession> successions =
                 record == null ? List.of() : record.extension().successions();
-        if (record == null || (!namesRemoved(record) && successions.stream().allMatch(it -> isGiven(record, it.id())))) {
+        if (record == null
+                || (!namesRemoved(record) && successions.stream().allMatch(it -> isGiven(record, it.id())))) {
             return children;
         }
         if (children.stream().anyMatch(it -> isPreferred(it) && !isMember(record, Voter.placeOf(it.source)))) {
@@ -231,8 +238,12 @@ final class Lineup {
             if (child.replaces() == 0 && !isRenamed && !isGiven(record, child.id())) {
                 boolean isPlaced = follow(child, image, children);
                 // A command with enough children has this one under a new address.
-                boolean isLacking = children.size() - formerAmong(children, record).size() < record.memberCount();
-                if (!isPlaced && isLacking && rosterOfServer().isChanged() && !child.definition().isEmpty()) {
+                boolean isLacking =
+                        children.size() - formerAmong(children, record).size() < record.memberCount();
+                if (!isPlaced
+                        && isLacking
+                        && rosterOfServer().isChanged()
+                        && !child.definition().isEmpty()) {
                     children.add(new Voter(given.getFirst().sibling(child.definition())));
                     isReshaped = true;
                 }
@@ -248,8 +259,12 @@ final class Lineup {
         }
         for (Succession child : successions) {
             String place = imageOf(record, child.id()).place();
-            boolean isAbsent = children.stream().noneMatch(it -> Voter.placeOf(it.source).equals(place));
-            if (child.replaces() != 0 && io.settings.writes() && isAbsent && !child.definition().isEmpty()) {
+            boolean isAbsent =
+                    children.stream().noneMatch(it -> Voter.placeOf(it.source).equals(place));
+            if (child.replaces() != 0
+                    && io.settings.writes()
+                    && isAbsent
+                    && !child.definition().isEmpty()) {
                 resume(child, imageOf(record, child.replaces()), children);
             }
         }
@@ -263,8 +278,13 @@ final class Lineup {
     }
 
     private static List<Voter> formerAmong(List<Voter> children, StateRecord record) {
-        List<String> places = formerImages(record).map(ChildImage::place).filter(it -> !isMember(record, it)).toList();
-        return children.stream().filter(it -> places.contains(Voter.placeOf(it.source))).toList();
+        List<String> places = formerImages(record)
+                .map(ChildImage::place)
+                .filter(it -> !isMember(record, it))
+                .toList();
+        return children.stream()
+                .filter(it -> places.contains(Voter.placeOf(it.source)))
+                .toList();
     }
 
     /// Whether the given children have been restored together from before a replacement. Some of them have stored the
@@ -273,7 +293,10 @@ final class Lineup {
         List<StateRecord> theirs = Arrival.readLocalRecords(io, given);
         boolean listOnlyGiven =
                 theirs.stream().allMatch(own -> own.children().stream().allMatch(it -> isGiven(own, it.id())));
-        return theirs.size() == given.size() && namesMember(record) && listOnlyGiven && theirs.stream().noneMatch(this::namesRemoved);
+        return theirs.size() == given.size()
+                && namesMember(record)
+                && listOnlyGiven
+                && theirs.stream().noneMatch(this::namesRemoved);
     }
 
     private boolean isPreferred(Voter child) {

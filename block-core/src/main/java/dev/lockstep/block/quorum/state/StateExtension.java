@@ -30,8 +30,8 @@ public record StateExtension(
         Roster roster,
         ScrubRecord scrub,
         ByteBuffer bitmaps) {
-    public static final StateExtension NONE =
-            new StateExtension(new RangeSet(), Map.of(), List.of(), "", Roster.NONE, ScrubRecord.NONE, ByteBuffer.allocate(0));
+    public static final StateExtension NONE = new StateExtension(
+            new RangeSet(), Map.of(), List.of(), "", Roster.NONE, ScrubRecord.NONE, ByteBuffer.allocate(0));
 
     /// The origin of a child that `quorum replace` or `quorum add` has added.
     ///

@@ -157,7 +157,8 @@ public final class HostMonitor implements Closeable {
         } catch (IOException | IllegalArgumentException e) {
             // `verify` needs a server, and there may be none.
             String takeover = "quorum takeover " + options.name() + (asked.force() ? " --force" : "");
-            String cause = String.valueOf(e.getMessage()).replace("quorum verify --repair --prefer", takeover + " --prefer");
+            String cause =
+                    String.valueOf(e.getMessage()).replace("quorum verify --repair --prefer", takeover + " --prefer");
             throw new QmpException("cannot take over %s: %s".formatted(options.name(), names().display(cause)));
         }
     }

@@ -64,8 +64,7 @@ public final class NewDisk {
         } catch (ExecutionException e) {
             if (e.getCause() instanceof Difference found) {
                 throw new IOException(
-                        "%s. Then restart the quorum on %s"
-                                .formatted(found.getMessage(), layout.server()));
+                        "%s. Then restart the quorum on %s".formatted(found.getMessage(), layout.server()));
             }
             check = null;
             throw e.getCause() instanceof IOException cause ? cause : new IOException(e.getCause());

@@ -483,9 +483,7 @@ public final class CatalogStore implements AutoCloseable {
                         .put("target", "VERSION")
                         .put("result", "GREATER")
                         .put("version", 0));
-        transaction
-                .putArray("success")
-                .add(operation(prefix + "/scrub", Optional.of(RecordJson.text(record))));
+        transaction.putArray("success").add(operation(prefix + "/scrub", Optional.of(RecordJson.text(record))));
         JsonNode _ = etcd().call("kv/txn", transaction);
     }
 

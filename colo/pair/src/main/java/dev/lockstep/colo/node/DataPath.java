@@ -252,11 +252,7 @@ final class DataPath implements AutoCloseable {
                 guest,
                 peers,
                 new PrimaryExecutor.Settings(
-                        options.ioTimeout,
-                        options.clearInterval,
-                        resyncRate,
-                        rebuildLimit,
-                        backfillRate),
+                        options.ioTimeout, options.clearInterval, resyncRate, rebuildLimit, backfillRate),
                 actor::post,
                 monitor::report);
         created.pair().limitHold(options.clientTimeoutNanos);

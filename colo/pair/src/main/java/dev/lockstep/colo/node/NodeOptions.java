@@ -355,7 +355,8 @@ public final class NodeOptions {
                 throw new IllegalArgumentException("--verify-every must be positive");
             }
             long seconds = Math.clamp(pause.toSeconds(), 1, ScrubSettings.INTERVAL_MAX.toSeconds());
-            scrub = new PairScrub.Settings(new ScrubSettings(seconds, scrub.schedule().bytesPerSecond()), false);
+            scrub = new PairScrub.Settings(
+                    new ScrubSettings(seconds, scrub.schedule().bytesPerSecond()), false);
             return this;
         }
 

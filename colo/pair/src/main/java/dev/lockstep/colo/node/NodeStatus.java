@@ -28,7 +28,11 @@ import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// Assembles the [Status] of a node. It never waits for I/O or for the peer.
-record NodeStatus(NodeOptions options, NodeExecutor executor, PairNodes nodes, @Nullable ScrubStatus scrub) {
+record NodeStatus(
+        NodeOptions options,
+        NodeExecutor executor,
+        PairNodes nodes,
+        @Nullable ScrubStatus scrub) {
     /// Returns how many milliseconds ago the peer was last heard; null if it never was.
     static @Nullable Long lastHeardMs(ReplicaState node) {
         return millisSince(node.heardNanos(), System.nanoTime());
@@ -119,10 +123,10 @@ record NodeStatus(NodeOptions options, NodeExecutor executor, PairNodes nodes, @
                         volume != null && volume.isOwner()),
                 executor.reporter().lastHook(),
                 node.record().map(it -> it.identity().pair().toString()).orElse(null),
-Optional.ofNullable(path.primary()).flatMap(this::verification).orElse(null),
+                Optional.ofNullable(path.primary()).flatMap(this::verification).orElse(null),
                 members.replicas(integrity),
                 integrity,
- scrub);
+                scrub);
     }
 
     /// Returns the later of the primary's own result and the last scrub's.

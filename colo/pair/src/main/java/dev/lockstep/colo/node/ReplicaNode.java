@@ -121,8 +121,8 @@ public final class ReplicaNode implements Side, MemberNode {
     }
 
     private PairScrub startScrubs() {
-        PairScrub started =
-                resources.add(new PairScrub(options.name, options.state, options.scrub, this::findPrimary, executor.peer()));
+        PairScrub started = resources.add(
+                new PairScrub(options.name, options.state, options.scrub, this::findPrimary, executor.peer()));
         monitor.register(List.of(started.command()));
         return started;
     }
@@ -216,7 +216,8 @@ public final class ReplicaNode implements Side, MemberNode {
 
     @Override
     public Status status() {
-        return new NodeStatus(options, executor, nodes, scrub == null ? null : scrub.status()).of(peerRequests.primaryAddress(), targetExport, monitorAddress);
+        return new NodeStatus(options, executor, nodes, scrub == null ? null : scrub.status())
+                .of(peerRequests.primaryAddress(), targetExport, monitorAddress);
     }
 
     @Override
@@ -411,11 +412,13 @@ public final class ReplicaNode implements Side, MemberNode {
     }
 
     private PrimaryExecutor primary() throws QmpException {
-        return findPrimary().orElseThrow(() -> new QmpException("this node is the secondary; run the command on the primary"));
+        return findPrimary()
+                .orElseThrow(() -> new QmpException("this node is the secondary; run the command on the primary"));
     }
 
     private Optional<PrimaryExecutor> findPrimary() {
-        return Optional.ofNullable(executor.path().primary()).filter(_ -> actor.node().role() != Role.SECONDARY);
+        return Optional.ofNullable(executor.path().primary())
+                .filter(_ -> actor.node().role() != Role.SECONDARY);
     }
 
     @Override

@@ -50,10 +50,7 @@ final class Verifier {
     /// @param quorum the name of the device's node
     /// @param openScrub opens a peer's `ScrubDevice`, and returns the task that closes it
     Verifier(
-            PairDevice pair,
-            String quorum,
-            Function<AttachedPeer, Runnable> openScrub,
-            Consumer<QuorumEvent> reports) {
+            PairDevice pair, String quorum, Function<AttachedPeer, Runnable> openScrub, Consumer<QuorumEvent> reports) {
         this.openScrub = openScrub;
         this.repairs = new Gate(pair.localCopy.repairs);
         this.journalledRepairs = new Gate(pair.localCopy.gate);

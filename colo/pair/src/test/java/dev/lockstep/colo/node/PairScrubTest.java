@@ -120,7 +120,8 @@ class PairScrubTest extends LocalNodes {
         awaitRunning();
         assertEquals(4096, scrub("b").differingBytes());
         assertEquals(
-                4096, node("b").status().toJson().at("/verification/differingBytes").asLong());
+                4096,
+                node("b").status().toJson().at("/verification/differingBytes").asLong());
 
         try (RemoteDevice client = open("b")) {
             client.write(0, ByteBuffer.allocate(4096), WriteFlag.DURABLE);

@@ -97,7 +97,8 @@ final class ReplicaCommands implements MemberNode {
                 node.record().map(it -> it.identity().pair().toString()).orElse(null),
                 null,
                 members.replicas(null),
-                null, null);
+                null,
+                null);
         return new Status(
                 volume.name,
                 node.role(),
