@@ -133,6 +133,7 @@ public final class Scrub {
                 return;
             } else if (step.isLast) {
                 complete(step.pass);
+                logResult(step.pass);
                 return;
             }
             unsaved = new ScrubRecord(before.completedMs(), before.last(), step.pass);
@@ -149,12 +150,15 @@ public final class Scrub {
     /// Stores the result of a comparison of the whole disk, which ends the scrub that is under way.
     public void complete(Pass pass) {
         // A time of 0 stands for none.
-        ScrubRecord result = new ScrubRecord(Math.max(1, clock.millis()), pass, Pass.NEW);
-        replace(result);
-        long differing = disk.differingBytes(result);
+        replace(new ScrubRecord(Math.max(1, clock.millis()), pass, Pass.NEW));
+    }
+
+    /// Logs what a scheduled scrub has found. A verification's command prints its own result.
+    private void logResult(Pass pass) {
+        long differing = disk.differingBytes(record());
         if (differing > 0 || pass.repairedBytes() > 0) {
             LOG.warn(
-                    "{}: the comparison of all data has repaired {} bytes, and {} still differ; check the drives",
+                    "{}: the scrub has repaired {} bytes, and {} still differ; check the drives",
                     disk.name(),
                     pass.repairedBytes(),
                     differing);
