@@ -75,7 +75,8 @@ public final class MappingLog {
     private final AtomicInteger writesInFlight = new AtomicInteger();
     private final AtomicLong earliestMillis = new AtomicLong();
 
-    /// Guards: the contents of `file`, its removal, and the fields below. Never held during a file call.
+    /// Guards: the contents of `file`, its removal, and the fields below. The only file call under it is an
+    /// append's `fstat` of the log.
     private final ReentrantLock lock = new ReentrantLock();
 
     private volatile @Nullable MappingLogFile file;

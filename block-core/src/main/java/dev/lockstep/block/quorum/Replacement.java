@@ -16,8 +16,7 @@ import java.io.IOException;
 import org.jspecify.annotations.Nullable;
 
 /// Replaces or adds one child of a quorum that may be in use. The state records the new child, so after an interruption
-/// the
-/// resync fills it, and the upkeep completes the replacement.
+/// the resync fills it, and the upkeep completes the replacement.
 record Replacement(ChildIo io, Membership membership, Repairer repairer) {
     /// Adds the new child.
     Voter begin(Voter old, ChildSource source, Preparation preparation) throws BlockException {

@@ -32,8 +32,7 @@ import java.util.stream.Stream;
 /// scrubs, and maintains the state files.
 ///
 /// Its thread runs while the quorum has a state, an export, a fault or a schedule, so any other quorum that is never
-/// closed
-/// does not keep one.
+/// closed does not keep one.
 final class Upkeep {
     private static final Duration INTERVAL = Duration.ofSeconds(1);
     private static final Duration REOPEN_INTERVAL = Duration.ofSeconds(10);

@@ -45,8 +45,7 @@ public final class FlushTracker {
     }
 
     /// Records that a child has zeroes from an offset to the disk's new end, which are not durable yet. The caller
-    /// holds
-    /// the ledger's lock.
+    /// holds the ledger's lock.
     ///
     /// @param lossesBefore the value of [#losses] before the zeroes were sent
     public void addGrowth(Voter voter, long first, long lossesBefore) {
