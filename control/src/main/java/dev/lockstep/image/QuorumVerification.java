@@ -1,6 +1,6 @@
 package dev.lockstep.image;
 
-import dev.lockstep.block.AbandonableCalls;
+import dev.lockstep.block.BackgroundCall;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.filter.probe.ImageFormat;
 import dev.lockstep.block.filter.salvage.SalvageDevice;
@@ -10,7 +10,6 @@ import dev.lockstep.block.quorum.Progress;
 import dev.lockstep.block.quorum.QuorumDevice;
 import java.time.Duration;
 import java.util.List;
-import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.stream.Collectors;
 import org.jspecify.annotations.Nullable;
 
@@ -73,12 +72,10 @@ public record QuorumVerification(boolean repairs, @Nullable String prefer, boole
 
     /// A child that hangs is not known to be raw.
     private static boolean mayHaveFormat(Gate child) {
-        AtomicBoolean hasFormat = new AtomicBoolean();
         Gate readable = new Gate(new SalvageDevice(child, _ -> {}));
         try {
-            new AbandonableCalls()
-                    .run(PROBE_TIMEOUT, () -> hasFormat.set(ImageFormat.probe(readable, "") != ImageFormat.RAW));
-            return hasFormat.get();
+            return BackgroundCall.start(() -> ImageFormat.probe(readable, "")).joinWithin(PROBE_TIMEOUT)
+                    != ImageFormat.RAW;
         } catch (BlockException _) {
             return true;
         }

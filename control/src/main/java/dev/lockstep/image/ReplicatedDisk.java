@@ -2,7 +2,7 @@ package dev.lockstep.image;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Extent;
-import dev.lockstep.block.FileCalls;
+import dev.lockstep.block.IoAction;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
@@ -24,7 +24,7 @@ public interface ReplicatedDisk {
     ///
     /// @param image the disk's top image after the change
     /// @param commit records the change. Nothing has changed if it fails
-    void switchImage(Path image, FileCalls.Action<BlockException> commit) throws BlockException;
+    void switchImage(Path image, IoAction<BlockException> commit) throws BlockException;
 
     /// Returns the replicated disks that read from a node.
     static List<ReplicatedDisk> above(Graph graph, Node node) {

@@ -10,12 +10,12 @@ import dev.lockstep.block.Capabilities.Support;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.InlineWaits;
+import dev.lockstep.block.IoCall;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.clientlib.LibraryDisk.Request;
 import dev.lockstep.block.file.Flusher;
 import dev.lockstep.block.file.HostError;
-import dev.lockstep.block.file.IoCall;
 import dev.lockstep.block.file.IoPool;
 import dev.lockstep.block.graph.Resizable;
 import dev.lockstep.block.graph.SharedAlignment;
@@ -79,8 +79,8 @@ public final class LibraryDevice implements BlockDevice, Resizable, SharedAlignm
     ///
     /// @param opening runs on a thread that may block
     /// @param ignoresFlush whether flush requests return at once (`cache.no-flush=on`)
-    public static LibraryDevice open(IoCall<LibraryDisk> opening, boolean readOnly, boolean ignoresFlush)
-            throws BlockException {
+    public static LibraryDevice open(
+            IoCall<LibraryDisk, BlockException> opening, boolean readOnly, boolean ignoresFlush) throws BlockException {
         IoPool pool = new IoPool();
         LibraryDevice device = new LibraryDevice(pool.call(opening), readOnly, ignoresFlush, pool);
         boolean done = false;

@@ -1,8 +1,8 @@
 package dev.lockstep.block.copy;
 
-import dev.lockstep.block.AbandonableCalls;
-import dev.lockstep.block.AbandonableCalls.Call;
+import dev.lockstep.block.BackgroundCall;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.IoAction;
 import dev.lockstep.block.RangeSet;
 import dev.lockstep.block.RangeSet.Run;
 import java.time.Duration;
@@ -36,7 +36,7 @@ public final class CopyPipeline {
     private static final int DATA_RUNS_MAX = 128;
 
     private final LongSupplier clientRequests;
-    private Call pendingCommit = () -> {};
+    private IoAction<BlockException> pendingCommit = () -> {};
     private int stepBytes = STEP_BYTES_MIN;
 
     /// The work of one step. Its functions run on virtual threads.
@@ -67,7 +67,7 @@ public final class CopyPipeline {
         Queue<Run> chunks = chunks(step);
         boolean hasData = !chunks.isEmpty();
         Queue<Run> skipped = new ConcurrentLinkedQueue<>();
-        List<Call> calls = new ArrayList<>(List.of(pendingCommit));
+        List<IoAction<BlockException>> calls = new ArrayList<>(List.of(pendingCommit));
         calls.addAll(Collections.nCopies(Math.min(CHUNKS_IN_FLIGHT, chunks.size()), () -> {
             for (Run chunk = chunks.poll(); chunk != null; chunk = chunks.poll()) {
                 if (!step.copy.test(chunk)) {
@@ -76,7 +76,7 @@ public final class CopyPipeline {
             }
         }));
         pendingCommit = () -> {};
-        AbandonableCalls.overlapIfSlow(calls, Duration.ZERO, Call::run);
+        BackgroundCall.runEach(calls, Duration.ZERO, IoAction::run);
         RangeSet copied = step.ranges.within(0, Long.MAX_VALUE);
         skipped.forEach(it -> copied.remove(it.first(), it.end()));
         if (!copied.isEmpty()) {

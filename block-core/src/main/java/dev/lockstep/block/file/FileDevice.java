@@ -8,6 +8,7 @@ import dev.lockstep.block.Capabilities.Support;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.FileCalls;
+import dev.lockstep.block.IoCall;
 import dev.lockstep.block.PagePipe;
 import dev.lockstep.block.Pending;
 import dev.lockstep.block.RangeLock;
@@ -514,13 +515,13 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
     }
 
     /// Makes a call that may block.
-    private <T extends @Nullable Object> T blocking(IoCall<T> call) throws BlockException {
+    private <T extends @Nullable Object> T blocking(IoCall<T, BlockException> call) throws BlockException {
         checkOpen();
         return pool.call(call);
     }
 
     /// Makes a call that may hold the inode lock for a long time.
-    void blockingWithInodeLock(IoCall<@Nullable Void> call) throws BlockException {
+    void blockingWithInodeLock(IoCall<@Nullable Void, BlockException> call) throws BlockException {
         inlineWrites.slowRequestBegins();
         try {
             blocking(call);

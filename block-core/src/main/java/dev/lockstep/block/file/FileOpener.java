@@ -2,6 +2,7 @@ package dev.lockstep.block.file;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.IoCall;
 import dev.lockstep.block.Simulation;
 import dev.lockstep.block.file.FileOptions.Locking;
 import dev.lockstep.block.graph.Claimable.Claim;
@@ -92,7 +93,7 @@ final class FileOpener {
         });
     }
 
-    private static OpenFile closedOnFailure(int fd, IoCall<OpenFile> rest) throws BlockException {
+    private static OpenFile closedOnFailure(int fd, IoCall<OpenFile, BlockException> rest) throws BlockException {
         boolean opened = false;
         try {
             OpenFile file = rest.run();

@@ -2,6 +2,7 @@ package dev.lockstep.block.file;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.IoCall;
 import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
@@ -19,7 +20,7 @@ public final class Flusher {
     private final ReentrantLock lock = new ReentrantLock();
 
     private final Condition ended = lock.newCondition();
-    private final IoCall<@Nullable Void> sync;
+    private final IoCall<@Nullable Void, BlockException> sync;
     private final boolean retries;
     private long started;
     private long finished;
@@ -28,17 +29,17 @@ public final class Flusher {
     /// Creates a flusher for which a failed sync is permanent.
     ///
     /// @param sync throws unless all earlier writes are on stable storage
-    public Flusher(IoCall<@Nullable Void> sync) {
+    public Flusher(IoCall<@Nullable Void, BlockException> sync) {
         this(sync, false);
     }
 
-    private Flusher(IoCall<@Nullable Void> sync, boolean retries) {
+    private Flusher(IoCall<@Nullable Void, BlockException> sync, boolean retries) {
         this.sync = sync;
         this.retries = retries;
     }
 
     /// Creates a flusher for a sync that repeats whatever a failed sync left undone.
-    public static Flusher retrying(IoCall<@Nullable Void> sync) {
+    public static Flusher retrying(IoCall<@Nullable Void, BlockException> sync) {
         return new Flusher(sync, true);
     }
 

@@ -2,13 +2,10 @@ package dev.lockstep.block.file;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.FileCalls;
+import dev.lockstep.block.IoCall;
 import dev.lockstep.block.Simulation;
 import java.util.concurrent.Executor;
-import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Semaphore;
-import java.util.concurrent.SynchronousQueue;
-import java.util.concurrent.ThreadPoolExecutor;
-import java.util.concurrent.TimeUnit;
 import org.jspecify.annotations.Nullable;
 
 /// Runs blocking system calls on platform threads while the calling virtual thread parks.
@@ -21,17 +18,6 @@ public final class IoPool {
     /// thread touches about 50 KiB of stack, so a device uses less than 1 MiB.
     static final int CALLS_IN_FLIGHT_MAX = 16;
 
-    private static final long IDLE_SECONDS = 5;
-
-    /// Bounded by the permits: at most [#CALLS_IN_FLIGHT_MAX] threads per device.
-    private static final ExecutorService THREADS = new ThreadPoolExecutor(
-            0,
-            Integer.MAX_VALUE,
-            IDLE_SECONDS,
-            TimeUnit.SECONDS,
-            new SynchronousQueue<>(),
-            Thread.ofPlatform().daemon().name("lockstep-io-", 0).factory());
-
     private final Semaphore permits;
 
     /// Creates the pool of one device.
@@ -43,14 +29,15 @@ public final class IoPool {
         permits = new Semaphore(callsInFlightMax);
     }
 
-    /// Runs the call and returns its result. A platform thread or a simulated one runs it directly.
-    public <T extends @Nullable Object> T call(IoCall<T> call) throws BlockException {
+    /// Runs the call and returns its result. A platform thread or a simulated one runs it directly. The call takes no
+    /// lock and enters no gate.
+    public <T extends @Nullable Object> T call(IoCall<T, BlockException> call) throws BlockException {
         if (!Thread.currentThread().isVirtual() || Simulation.isActive()) {
             return call.run();
         }
         permits.acquireUninterruptibly();
         try {
-            return FileCalls.callOn(THREADS, call::run);
+            return FileCalls.call(call);
         } finally {
             permits.release();
         }
@@ -58,13 +45,13 @@ public final class IoPool {
 
     /// Starts a task on a platform thread. The caller bounds the number of its tasks.
     public static void start(Runnable task) {
-        THREADS.execute(task);
+        FileCalls.THREADS.execute(task);
     }
 
     /// Starts a task on a platform thread if it gets a permit and the system has a thread, and otherwise on a virtual
     /// thread.
     public static void start(Semaphore permits, Runnable task) {
-        start(THREADS, permits, task);
+        start(FileCalls.THREADS, permits, task);
     }
 
     static void start(Executor platformThreads, Semaphore permits, Runnable task) {

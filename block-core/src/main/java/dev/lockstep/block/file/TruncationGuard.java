@@ -4,6 +4,7 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.DurableWrite;
+import dev.lockstep.block.IoCall;
 import java.io.IOException;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicLong;
@@ -162,7 +163,7 @@ public final class TruncationGuard {
     }
 
     /// Makes a change between [#beginChange] and [#endChange].
-    void change(long end, IoCall<@Nullable Void> change) throws BlockException {
+    void change(long end, IoCall<@Nullable Void, BlockException> change) throws BlockException {
         if (!beginChange(end)) {
             throw failure();
         }
@@ -180,7 +181,7 @@ public final class TruncationGuard {
     }
 
     /// Makes a change that sets the file's length.
-    void resize(long bytes, IoCall<@Nullable Void> truncation) throws BlockException {
+    void resize(long bytes, IoCall<@Nullable Void, BlockException> truncation) throws BlockException {
         change(UNKNOWN_END, () -> {
             expectedBytes = Math.min(expectedBytes, bytes);
             truncation.run();

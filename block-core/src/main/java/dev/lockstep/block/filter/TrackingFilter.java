@@ -1,8 +1,8 @@
 package dev.lockstep.block.filter;
 
-import dev.lockstep.block.AbandonableCalls.Call;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.IoAction;
 import dev.lockstep.block.Pending;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.WriteFlag;
@@ -65,7 +65,7 @@ public abstract class TrackingFilter extends FilterDevice {
         change(offset, length, () -> child.discard(offset, length));
     }
 
-    private void change(long offset, long length, Call request) throws BlockException {
+    private void change(long offset, long length, IoAction<BlockException> request) throws BlockException {
         Locking locking = locking();
         try (var _ = locking == null ? null : locking.lock(offset, length)) {
             if (!admit(offset, length, /* mayBlock= */ true)) {
@@ -75,7 +75,7 @@ public abstract class TrackingFilter extends FilterDevice {
         }
     }
 
-    private void track(long offset, long length, Call request) throws BlockException {
+    private void track(long offset, long length, IoAction<BlockException> request) throws BlockException {
         BlockException failure = null;
         try {
             request.run();

@@ -1,7 +1,7 @@
 package dev.lockstep.block.graph;
 
-import dev.lockstep.block.AbandonableCalls;
 import dev.lockstep.block.Attempts;
+import dev.lockstep.block.BackgroundCall;
 import dev.lockstep.block.BlockException;
 import java.io.Flushable;
 import java.time.Duration;
@@ -37,7 +37,7 @@ public final class ClientWrites {
 
     static void flushForReopen(Node node) throws BlockException {
         if (REOPEN_TIMEOUT.isBound()) {
-            new AbandonableCalls().run(REOPEN_TIMEOUT.get(), () -> runClosing(node.device()::flush));
+            BackgroundCall.runWithin(REOPEN_TIMEOUT.get(), () -> runClosing(node.device()::flush));
         } else {
             runClosing(node.device()::flush);
         }

@@ -1,7 +1,8 @@
 package dev.lockstep.block.graph;
 
-import dev.lockstep.block.AbandonableCalls;
+import dev.lockstep.block.BackgroundCall;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Waiter;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Collection;
@@ -10,12 +11,9 @@ import java.util.HashMap;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
-import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicBoolean;
-import java.util.concurrent.atomic.AtomicReference;
-import org.jspecify.annotations.Nullable;
 
 /// Keeps the image locks of nodes in step with their current users. It runs without the graph's lock, because a
 /// file system may hang.
@@ -62,7 +60,7 @@ final class ImageLocks {
         replicas.removeIf(it -> it.nodes.isEmpty());
         if (!replicas.isEmpty()) {
             Duration timeout = replicas.getFirst().timeout;
-            AbandonableCalls.overlapIfSlow(replicas, timeout, it -> hasNewLock.compareAndSet(false, updateWithin(it)));
+            BackgroundCall.runEach(replicas, timeout, it -> hasNewLock.compareAndSet(false, updateWithin(it)));
         }
         return hasNewLock.get();
     }
@@ -72,32 +70,24 @@ final class ImageLocks {
 
     /// A replica whose locks are late receives no requests until it has them.
     private boolean updateWithin(Replica replica) throws BlockException {
-        AtomicBoolean hasNewLock = new AtomicBoolean();
-        AtomicReference<@Nullable BlockException> conflict = new AtomicReference<>();
-        AbandonableCalls calls = new AbandonableCalls();
+        BackgroundCall<Boolean> call = BackgroundCall.start(() -> update(replica.nodes));
         try {
-            calls.run(late.containsKey(replica.edge) ? Duration.ZERO : replica.timeout, () -> {
-                try {
-                    hasNewLock.set(update(replica.nodes));
-                } catch (BlockException e) {
-                    conflict.set(e);
-                    throw e;
-                }
-            });
+            return call.joinWithin(late.containsKey(replica.edge) ? Duration.ZERO : replica.timeout);
         } catch (BlockException e) {
             if (e.kind() != BlockException.Kind.TIMEOUT) {
                 throw e;
             }
-            late.put(replica.edge, replica.nodes);
-            replica.edge.shut();
-            Thread.startVirtualThread(() -> {
-                calls.awaitLate();
-                Optional.ofNullable(conflict.get()).ifPresent(replica.edge::fail);
-                late.remove(replica.edge);
-                replica.edge.open();
-            });
         }
-        return hasNewLock.get();
+        late.put(replica.edge, replica.nodes);
+        replica.edge.shut();
+        Thread.startVirtualThread(() -> {
+            if (call.await(Waiter.UNLIMITED) && call.failure() instanceof BlockException conflict) {
+                replica.edge.fail(conflict);
+            }
+            late.remove(replica.edge);
+            replica.edge.open();
+        });
+        return false;
     }
 
     private boolean claim(Set<Node> nodes) throws BlockException {

@@ -1,6 +1,7 @@
 package dev.lockstep.block.job;
 
-import dev.lockstep.block.AbandonableCalls;
+import dev.lockstep.block.Abandonment;
+import dev.lockstep.block.BackgroundCall;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.CopyBuffers;
@@ -78,7 +79,7 @@ public final class BackupWork implements LiveWork {
     private final JobFilter inserted;
     private final CopyBeforeWrite filter;
     private final BufferOverlay snapshot;
-    private final AbandonableCalls lastFlush = new AbandonableCalls();
+    private final Abandonment lastFlush = new Abandonment();
     private @Nullable SalvagingReader salvage;
     private volatile @Nullable LiveJob job;
 
@@ -137,7 +138,7 @@ public final class BackupWork implements LiveWork {
                 settings.discardSource() && !source.device().capabilities().readOnly();
         BufferOverlay[] made = new BufferOverlay[1];
         CopyBeforeWrite[] saving = new CopyBeforeWrite[1];
-        Duration timeout = settings.writeTimeout().isZero() ? AbandonableCalls.UNLIMITED : settings.writeTimeout();
+        Duration timeout = settings.writeTimeout().isZero() ? BackgroundCall.UNLIMITED : settings.writeTimeout();
         try {
             if (source.device().size() != target.device().size()) {
                 throw new BlockException(Kind.INVALID, "Source and target image have different sizes");
@@ -446,7 +447,7 @@ public final class BackupWork implements LiveWork {
         }
         try {
             uncopied = left();
-            lastFlush.run(AbandonableCalls.UNLIMITED, copied::makeDurable);
+            lastFlush.run(BackgroundCall.UNLIMITED, copied::makeDurable);
         } catch (BlockException _) {
             uncopied = wanted;
         }

@@ -1,10 +1,11 @@
 package dev.lockstep.block.job;
 
-import dev.lockstep.block.AbandonableCalls;
+import dev.lockstep.block.Abandonment;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.CopyBuffers;
+import dev.lockstep.block.IoAction;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.bitmap.ClusterBitmap;
@@ -65,7 +66,7 @@ final class MirrorFilter extends FilterDevice implements WriteTracker, Abortable
     private volatile LongSupplier copiedBytes = () -> 0;
 
     /// The requests to the target for which the guest waits.
-    private final AbandonableCalls targetCalls = new AbandonableCalls();
+    private final Abandonment targetCalls = new Abandonment();
 
     private volatile Consumer<BlockException> onAbort = _ -> {};
 
@@ -181,13 +182,13 @@ final class MirrorFilter extends FilterDevice implements WriteTracker, Abortable
         awaitRequests();
     }
 
-    private void callTarget(AbandonableCalls.Call call) throws BlockException {
+    private void callTarget(IoAction<BlockException> call) throws BlockException {
         callTarget(() -> 0, call);
     }
 
     /// Runs requests to the target for which the guest waits, until [#abort]. A time-out without progress fails
     /// the job, unless it falls back.
-    void callTarget(LongSupplier progress, AbandonableCalls.Call call) throws BlockException {
+    void callTarget(LongSupplier progress, IoAction<BlockException> call) throws BlockException {
         long start = System.nanoTime();
         try {
             targetCalls.run(timeout, progress, call);

@@ -4,6 +4,7 @@ import dev.lockstep.block.AtomicFile;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.FileCalls;
+import dev.lockstep.block.IoCall;
 import dev.lockstep.block.Urls;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.SideFiles;
@@ -257,7 +258,7 @@ public final class OriginRecord {
         }
     }
 
-    private static <T extends @Nullable Object> T onFiles(String image, FileCalls.Call<T, IOException> call)
+    private static <T extends @Nullable Object> T onFiles(String image, IoCall<T, IOException> call)
             throws BlockException {
         try {
             return FileCalls.call(call);

@@ -1,8 +1,9 @@
 package dev.lockstep.block.open;
 
-import dev.lockstep.block.AbandonableCalls;
+import dev.lockstep.block.BackgroundCall;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.IoAction;
 import dev.lockstep.block.file.FileVersion;
 import dev.lockstep.block.file.ImageFiles;
 import dev.lockstep.block.file.TruncationGuard;
@@ -433,7 +434,7 @@ public final class QuorumEdge implements ChildSource {
         StalledEdges.reject(gate, cause);
         Runnable release = guardRelease.getAndSet(() -> {});
         Abortable remote = pinned.get();
-        AbandonableCalls.Call closing = () -> {
+        IoAction<BlockException> closing = () -> {
             try {
                 graph().disconnect(gate);
             } catch (UncheckedIOException e) {
@@ -457,7 +458,7 @@ public final class QuorumEdge implements ChildSource {
             }
         }
         try {
-            new AbandonableCalls().run(isAborted ? CLOSE_TIMEOUT : Duration.ZERO, closing);
+            BackgroundCall.runWithin(isAborted ? CLOSE_TIMEOUT : Duration.ZERO, closing);
         } catch (BlockException _) {
             // The child stays open and locked until its requests have returned.
         }

@@ -1,12 +1,12 @@
 package dev.lockstep.block.quorum;
 
-import dev.lockstep.block.AbandonableCalls;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.Capabilities.Support;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.FileCalls;
+import dev.lockstep.block.IoConsumer;
 import dev.lockstep.block.Pending;
 import dev.lockstep.block.Polling;
 import dev.lockstep.block.RangeSet;
@@ -398,7 +398,7 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable, Bi
                 .anyMatch(it -> isImage.test(it.place()));
     }
 
-    private void runReplacement(ChildSource next, AbandonableCalls.Action<Replacement> steps) throws BlockException {
+    private void runReplacement(ChildSource next, IoConsumer<Replacement> steps) throws BlockException {
         checkWritable("change the children");
         // The upkeep takes the turn of an interrupted replacement for a moment in each round.
         if (!Polling.until(Duration.ofSeconds(1), () -> io.replacement.compareAndSet(null, next))) {

@@ -1,11 +1,11 @@
 package dev.lockstep.block.quorum;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.IoCall;
 import dev.lockstep.block.Pending;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.WriteRecord;
-import dev.lockstep.block.file.IoCall;
 import dev.lockstep.block.quorum.member.Membership;
 import dev.lockstep.block.quorum.state.Ballot;
 import dev.lockstep.block.quorum.vote.ChecksumUpdate;
@@ -51,7 +51,7 @@ record QuorumWriter(ChildIo io, Membership membership, QuorumReader reader, Cons
             return null;
         }
         ByteBuffer data = ChildIo.BUFFERS.take(length).put(source.duplicate()).flip();
-        IoCall<Boolean> started = io.startChange(record, offset, data, checksums(offset, length, data));
+        IoCall<Boolean, BlockException> started = io.startChange(record, offset, data, checksums(offset, length, data));
         if (started == null) {
             ChildIo.BUFFERS.release(data);
             return null;

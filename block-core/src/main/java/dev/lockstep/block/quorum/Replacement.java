@@ -2,9 +2,9 @@ package dev.lockstep.block.quorum;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.IoCall;
 import dev.lockstep.block.Polling;
 import dev.lockstep.block.RangeSet;
-import dev.lockstep.block.file.IoCall;
 import dev.lockstep.block.quorum.member.Membership;
 import dev.lockstep.block.quorum.member.Reshaping;
 import dev.lockstep.block.quorum.state.Participant;
@@ -39,7 +39,8 @@ record Replacement(ChildIo io, Membership membership, Repairer repairer) {
         return prepare(source, preparation, () -> reshaping.attach(source, threshold));
     }
 
-    private static Voter prepare(ChildSource source, Preparation preparation, IoCall<Voter> add) throws BlockException {
+    private static Voter prepare(ChildSource source, Preparation preparation, IoCall<Voter, BlockException> add)
+            throws BlockException {
         try {
             preparation.run();
             return add.run();

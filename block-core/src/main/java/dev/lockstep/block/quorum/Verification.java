@@ -1,6 +1,6 @@
 package dev.lockstep.block.quorum;
 
-import dev.lockstep.block.AbandonableCalls;
+import dev.lockstep.block.BackgroundCall;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Budgets;
 import dev.lockstep.block.file.PageCache;
@@ -62,7 +62,7 @@ final class Verification {
             progress.update(position, io.ledger.size());
             long untilNanos = System.nanoTime() + ROUND_NANOS;
             PageCache.Reading worker = () -> work(untilNanos);
-            AbandonableCalls.overlapIfSlow(Collections.nCopies(workers, worker), Duration.ZERO, PageCache::bypassing);
+            BackgroundCall.runEach(Collections.nCopies(workers, worker), Duration.ZERO, PageCache::bypassing);
         }
         progress.update(io.ledger.size(), io.ledger.size());
         io.checksums.writeAll();

@@ -1,8 +1,8 @@
 package dev.lockstep.block.drive;
 
-import dev.lockstep.block.AbandonableCalls.Call;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.IoAction;
 import java.time.Duration;
 import java.util.List;
 import java.util.concurrent.CopyOnWriteArrayList;
@@ -133,7 +133,7 @@ public final class SimulatedDrive {
     }
 
     /// Runs a request with the drive's lock, once the drive does not hang.
-    void request(Call call) throws BlockException {
+    void request(IoAction<BlockException> call) throws BlockException {
         inFlight.incrementAndGet();
         try {
             if (fault == Fault.HUNG) {

@@ -2,12 +2,12 @@ package dev.lockstep.block.drive;
 
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
-import dev.lockstep.block.AbandonableCalls.Call;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.IoAction;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.drive.SimulatedDrive.Fault;
 import dev.lockstep.block.graph.Resizable;
@@ -83,14 +83,14 @@ public final class SimulatedFile implements BlockDevice, Resizable {
         }
     }
 
-    private void request(Call call) throws BlockException {
+    private void request(IoAction<BlockException> call) throws BlockException {
         drive.request(() -> {
             drive.failIf(!isValid.getAsBoolean());
             call.run();
         });
     }
 
-    private void change(Set<WriteFlag> flags, Call call) throws BlockException {
+    private void change(Set<WriteFlag> flags, IoAction<BlockException> call) throws BlockException {
         request(() -> {
             drive.usePower();
             drive.failIf(drive.fault() == Fault.FAILS_WRITES);

@@ -1,9 +1,10 @@
 package dev.lockstep.control.blockjob;
 
-import dev.lockstep.block.AbandonableCalls;
+import dev.lockstep.block.Abandonment;
+import dev.lockstep.block.BackgroundCall;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
-import dev.lockstep.block.FileCalls;
+import dev.lockstep.block.IoAction;
 import dev.lockstep.block.QemuLink;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.graph.EncryptionRule;
@@ -95,7 +96,7 @@ final class TargetCheck {
     /// Runs the whole check in a job, which can be paused and cancelled meanwhile.
     void runIn(LiveJob job) throws BlockException {
         try {
-            run(() -> job.advance(0, 0), AbandonableCalls.UNLIMITED);
+            run(() -> job.advance(0, 0), BackgroundCall.UNLIMITED);
         } catch (IOException e) {
             // The job table reduces the other kinds to their `strerror` text.
             throw new BlockException(Kind.INVALID, String.valueOf(e.getMessage()), e);
@@ -133,7 +134,7 @@ final class TargetCheck {
             observer.beforeRead();
         });
         try {
-            new AbandonableCalls().run(readTimeout, reads::get, () -> {
+            new Abandonment().run(readTimeout, reads::get, () -> {
                 try {
                     rules.requireBlank(target.node(), check);
                 } catch (IOException e) {
@@ -170,7 +171,7 @@ final class TargetCheck {
         }
     }
 
-    private void attempt(FileCalls.Action<IOException> step) {
+    private void attempt(IoAction<IOException> step) {
         try {
             step.run();
         } catch (IOException e) {

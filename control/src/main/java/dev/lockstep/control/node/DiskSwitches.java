@@ -4,6 +4,8 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.FileCalls;
+import dev.lockstep.block.IoAction;
+import dev.lockstep.block.IoCall;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.ImageFiles;
 import dev.lockstep.block.graph.Gate;
@@ -164,7 +166,7 @@ public final class DiskSwitches implements SwitchRecorder {
         disks.values().removeIf(disk -> disk.isAdded() && disk.top().equals(node.name()));
         if (!server.isEmpty() && node.driver().equals("file")) {
             // A format may write to its file until it is closed.
-            attempt(() -> SwitchStore.within(SwitchStore.TIMEOUT, () -> {
+            attempt(() -> FileCalls.callWithin(SwitchStore.TIMEOUT, () -> {
                 store.noteClosed(new File(node.filename()).getAbsolutePath(), server);
                 return true;
             }));
@@ -196,10 +198,10 @@ public final class DiskSwitches implements SwitchRecorder {
 
     @Override
     public void record(Set<Node> changed, Map<Node, Node> replaced) throws BlockException {
-        FileCalls.Action<BlockException> commit = () -> recordImages(changed, replaced);
+        IoAction<BlockException> commit = () -> recordImages(changed, replaced);
         for (Node node : graph.nodes()) {
             if (changed.contains(node) && node.bare() instanceof ReplicatedDisk disk) {
-                FileCalls.Action<BlockException> rest = commit;
+                IoAction<BlockException> rest = commit;
                 commit = () -> disk.switchImage(Path.of(image(node).filename()), rest);
             }
         }
@@ -316,7 +318,7 @@ public final class DiskSwitches implements SwitchRecorder {
         } else if (left.name().isEmpty()
                 || old.isAtStart()
                 || left.name().equals(disk.now().place().name())
-                || SwitchStore.within(SwitchStore.TIMEOUT, () -> NamedImage.leadsToOtherDisk(store, left))
+                || FileCalls.callWithin(SwitchStore.TIMEOUT, () -> NamedImage.leadsToOtherDisk(store, left))
                         .orElse(false)) {
             storeStart(disk);
         } else {
@@ -439,7 +441,7 @@ public final class DiskSwitches implements SwitchRecorder {
     }
 
     /// Runs a change of a quorum's children, which gives the quorum a new name, and updates the records.
-    public void replaceChild(Node quorum, FileCalls.Action<IOException> replacement) throws IOException {
+    public void replaceChild(Node quorum, IoAction<IOException> replacement) throws IOException {
         String before = locate(quorum);
         NamedImage image = new NamedImage(store, before, Start.NONE, false);
         String overlay = image.overlay();
@@ -486,7 +488,7 @@ public final class DiskSwitches implements SwitchRecorder {
     }
 
     private Current describe(Node top, @Nullable Current before, boolean readOnly) throws IOException {
-        FileCalls.Call<Current, IOException> call = () -> {
+        IoCall<Current, IOException> call = () -> {
             NodeNames names = nodes.nodeNames();
             Options options = names.describeAsImage(top);
             String given = ImagePlace.locate(options);
@@ -504,7 +506,7 @@ public final class DiskSwitches implements SwitchRecorder {
             long serial = Math.max(store.nextSerial(given), before == null ? 0 : before.serial() + 1);
             return new Current(serial, place, options, layers, readOnly);
         };
-        return SwitchStore.within(Drain.TIMEOUT, call)
+        return FileCalls.callWithin(Drain.TIMEOUT, call)
                 .orElseThrow(() -> new IOException("the drive of %s does not respond".formatted(top.filename())));
     }
 
@@ -520,7 +522,7 @@ public final class DiskSwitches implements SwitchRecorder {
         return node.device().capabilities().readOnly();
     }
 
-    private static void attempt(FileCalls.Action<IOException> step) {
+    private static void attempt(IoAction<IOException> step) {
         try {
             step.run();
         } catch (IOException e) {

@@ -1,6 +1,6 @@
 package dev.lockstep.control.ondemand;
 
-import dev.lockstep.block.FileCalls;
+import dev.lockstep.block.IoCall;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.nbd.Exports.Peer;
 import java.io.IOException;
@@ -14,7 +14,7 @@ public interface DiskSource {
     /// @param key is equal for the connections that share the disk
     /// @param id the disk's name in the monitor and the log
     /// @param opening opens nodes that close with their last user, and returns an edge to them. It may hang
-    record Disk(Object key, String id, FileCalls.Call<Gate, IOException> opening) {}
+    record Disk(Object key, String id, IoCall<Gate, IOException> opening) {}
 
     /// Returns the export names that a listing shows.
     List<String> names() throws IOException;

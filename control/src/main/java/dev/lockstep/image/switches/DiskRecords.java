@@ -1,5 +1,6 @@
 package dev.lockstep.image.switches;
 
+import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.file.ImageFiles;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.block.open.Registry;
@@ -36,7 +37,7 @@ public record DiskRecords(SwitchStore store) {
             BaseRule.releaseLeft(options);
             // In this order, no crash leaves a trail that ends before the current image.
             for (SwitchRecord record : trail.reversed()) {
-                if (SwitchStore.within(SwitchStore.TIMEOUT, () -> store.delete(record.image()))
+                if (FileCalls.callWithin(SwitchStore.TIMEOUT, () -> store.delete(record.image()))
                         .isEmpty()) {
                     throw new IOException("the drive of %s does not respond"
                             .formatted(record.image().given()));

@@ -3,6 +3,7 @@ package dev.lockstep.image.switches;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.FileCalls;
+import dev.lockstep.block.IoCall;
 import dev.lockstep.block.QemuLink;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.block.quorum.state.HostStates;
@@ -96,12 +97,12 @@ public final class NamedImage {
         }
         SwitchRecord record = found.records().getFirst();
         Current last = store.follow(record.current());
-        FileCalls.Call<String, IOException> identity =
+        IoCall<String, IOException> identity =
                 () -> ImagePlace.of(last.place().given()).identity();
         // Only the disk's server needs the drive of the current image.
         String current = record.isOf(start.server())
                 ? identity.run()
-                : SwitchStore.within(SwitchStore.TIMEOUT, identity)
+                : FileCalls.callWithin(SwitchStore.TIMEOUT, identity)
                         .orElse(last.place().identity());
         File file = new File(place.name());
         long modified = !place.identity().isEmpty() && file.isFile() ? file.lastModified() : 0;

@@ -1,6 +1,7 @@
 package dev.lockstep.image.switches;
 
 import dev.lockstep.block.DirectorySync;
+import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.SideFiles;
 import java.io.IOException;
@@ -70,7 +71,7 @@ record QuorumMarks(SwitchStore store, ImagePlace quorum) {
         List<T> results = new ArrayList<>();
         for (String given : children) {
             try {
-                SwitchStore.within(SwitchStore.TIMEOUT, () -> {
+                FileCalls.callWithin(SwitchStore.TIMEOUT, () -> {
                             ImagePlace child = ImagePlace.of(given);
                             return SwitchStore.mark(child).isEmpty()
                                     ? List.<T>of()

@@ -3,6 +3,7 @@ package dev.lockstep.image.switches;
 import dev.lockstep.block.AtomicFile;
 import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.FileCalls;
+import dev.lockstep.block.IoCall;
 import dev.lockstep.block.file.ByteLocks;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.ImageIdentity;
@@ -24,11 +25,8 @@ import java.time.Instant;
 import java.util.ArrayList;
 import java.util.Comparator;
 import java.util.List;
-import java.util.Objects;
-import java.util.Optional;
 import java.util.UUID;
 import java.util.concurrent.CopyOnWriteArrayList;
-import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.UnaryOperator;
 import java.util.stream.Stream;
 import org.slf4j.LoggerFactory;
@@ -65,13 +63,13 @@ public record SwitchStore(List<Path> directories) {
     Found find(String given, String server) throws IOException {
         ImagePlace missing = new ImagePlace(given, given, "");
         List<SwitchRecord> stored = FileCalls.call(() -> read(stateFiles(missing, directories), missing, ""));
-        FileCalls.Call<Found, IOException> search = () -> {
+        IoCall<Found, IOException> search = () -> {
             ImagePlace place = ImagePlace.of(given);
             return new Found(place, read(files(place), place, server));
         };
         return stored.isEmpty()
                 ? FileCalls.call(search)
-                : within(TIMEOUT, search).orElse(new Found(missing, stored));
+                : FileCalls.callWithin(TIMEOUT, search).orElse(new Found(missing, stored));
     }
 
     /// Returns the end of a trail of records. It has no cycle, since the serial numbers must grow.
@@ -121,23 +119,6 @@ public record SwitchStore(List<Path> directories) {
                 .map(directory::resolve);
     }
 
-    /// Runs a call on a thread of its own, and returns nothing if it is late.
-    public static <T> Optional<T> within(Duration timeout, FileCalls.Call<T, IOException> call) throws IOException {
-        AtomicReference<FileCalls.Call<T, IOException>> outcome = new AtomicReference<>();
-        boolean ended = FileCalls.testWithin(outcome, timeout, () -> {
-            try {
-                T result = call.run();
-                outcome.set(() -> result);
-            } catch (IOException | RuntimeException e) {
-                outcome.set(() -> {
-                    throw e;
-                });
-            }
-            return true;
-        });
-        return ended ? Optional.of(Objects.requireNonNull(outcome.get()).run()) : Optional.empty();
-    }
-
     /// Returns a serial number above those of an image's records, even if the clock is wrong.
     public long nextSerial(String given) throws IOException {
         return find(given).records().stream()
@@ -184,7 +165,7 @@ public record SwitchStore(List<Path> directories) {
     /// Whether an image has been copied together with its mark.
     static boolean hasCopiedMark(ImagePlace image) {
         try {
-            return within(TIMEOUT, () -> {
+            return FileCalls.callWithin(TIMEOUT, () -> {
                         List<Path> mark = mark(image);
                         return !mark.isEmpty() && isCopy(mark.getFirst(), parse(mark.getFirst()));
                     })
@@ -197,14 +178,14 @@ public record SwitchStore(List<Path> directories) {
 
     /// Returns a layer of the disk as an image's mark stores it, without adapting its path. It is empty if unknown.
     static String originalLayer(ImagePlace image, int depth) throws IOException {
-        FileCalls.Call<String, IOException> call = () -> {
+        IoCall<String, IOException> call = () -> {
             for (Path mark : mark(image).stream().filter(Files::isRegularFile).toList()) {
                 List<String> layers = SwitchRecord.of(parse(mark)).current().layers();
                 return depth < layers.size() ? layers.get(depth) : "";
             }
             return "";
         };
-        return within(TIMEOUT, call).orElse("");
+        return FileCalls.callWithin(TIMEOUT, call).orElse("");
     }
 
     /// Returns the server's directory that a record's file names, or else this store's.
@@ -276,7 +257,8 @@ public record SwitchStore(List<Path> directories) {
         });
         // The only copy is awaited without a limit: if it appeared after a failed switch, it would lead to old data.
         boolean marked = stored
-                ? within(TIMEOUT, () -> write(mark, record, failures)).orElse(false)
+                ? FileCalls.callWithin(TIMEOUT, () -> write(mark, record, failures))
+                        .orElse(false)
                 : FileCalls.call(() -> write(mark, record, failures));
         if (!stored && !marked) {
             throw new IOException(String.join("; ", failures));
@@ -378,9 +360,11 @@ public record SwitchStore(List<Path> directories) {
                 delete(found.place());
             } else if (!record.overwritten() || record.modified() == 0) {
                 // The time shows that the disk existed, so a later start does not take an unmounted one for deleted.
-                FileCalls.Call<String, IOException> current = () ->
+                IoCall<String, IOException> current = () ->
                         ImagePlace.of(follow(record.current()).place().given()).identity();
-                boolean isGone = within(TIMEOUT, current).map(String::isEmpty).orElse(false);
+                boolean isGone = FileCalls.callWithin(TIMEOUT, current)
+                        .map(String::isEmpty)
+                        .orElse(false);
                 long time = isGone ? 0 : Instant.now().toEpochMilli();
                 write(new SwitchRecord(record.image(), record.start(), true, record.current(), time));
             }
@@ -389,7 +373,8 @@ public record SwitchStore(List<Path> directories) {
 
     /// Stores a record as [#write] does, but keeps what the same server's present one has noted about the old image.
     public void update(SwitchRecord record) throws IOException {
-        SwitchRecord known = within(TIMEOUT, () -> find(record.image().given()).records())
+        SwitchRecord known = FileCalls.callWithin(
+                        TIMEOUT, () -> find(record.image().given()).records())
                 .flatMap(all -> all.stream().findFirst())
                 .filter(it -> it.isOf(record.start().server()) && it.image().equals(record.image()))
                 .orElse(record);

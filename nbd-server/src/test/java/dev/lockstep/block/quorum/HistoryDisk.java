@@ -2,11 +2,11 @@ package dev.lockstep.block.quorum;
 
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
-import dev.lockstep.block.AbandonableCalls.Call;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.IoAction;
 import dev.lockstep.block.Records;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.graph.Resizable;
@@ -53,7 +53,7 @@ final class HistoryDisk implements BlockDevice, Resizable {
     }
 
     /// Runs a request, and fails unless it is acknowledged.
-    private void send(String request, Call call) throws BlockException {
+    private void send(String request, IoAction<BlockException> call) throws BlockException {
         rig.log.add(name + " " + request);
         try {
             call.run();
@@ -105,7 +105,8 @@ final class HistoryDisk implements BlockDevice, Resizable {
         change(offset, length, _ -> 0, flags, () -> device.zero(offset, length, flags));
     }
 
-    private void change(long offset, long length, IntUnaryOperator versions, Set<WriteFlag> flags, Call call)
+    private void change(
+            long offset, long length, IntUnaryOperator versions, Set<WriteFlag> flags, IoAction<BlockException> call)
             throws BlockException {
         ExpectedDisk.Write write = expected.beginWrite(sector(offset), sector(offset + length), versions);
         boolean isAcknowledged = false;

@@ -3,8 +3,8 @@ package dev.lockstep.block.quorum;
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 import static dev.lockstep.block.quorum.HistoryRig.BLOCK_SECTORS;
 
-import dev.lockstep.block.AbandonableCalls.Call;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.IoAction;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.quorum.HistoryLayout.Shape;
 import java.nio.ByteBuffer;
@@ -101,7 +101,7 @@ final class HistoryGuest {
     }
 
     /// Returns whether a request to a [HistoryDisk] was acknowledged. That checks any failure.
-    private static boolean succeeds(Call request) {
+    private static boolean succeeds(IoAction<BlockException> request) {
         try {
             request.run();
             return true;

@@ -1,7 +1,7 @@
 package dev.lockstep.block.quorum;
 
-import dev.lockstep.block.AbandonableCalls.Call;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.IoAction;
 import dev.lockstep.block.quorum.HistoryLayout.Shape;
 import java.io.IOException;
 import java.util.List;
@@ -48,7 +48,8 @@ record HistoryReshaping(HistoryRig rig, HistoryGuest guest, HistoryOperator oper
     }
 
     /// Repeats a change until the quorum has a number of members. Its threshold must always be the one for its members.
-    private void change(String name, int members, int threshold, int thresholdBefore, Call change) throws IOException {
+    private void change(String name, int members, int threshold, int thresholdBefore, IoAction<BlockException> change)
+            throws IOException {
         for (boolean mayKill = rig.random.nextInt(4) > 0; rig.children.size() != members; mayKill = false) {
             if (mayKill) {
                 rig.killAfter(rig.random.nextInt(name.startsWith("add") ? 150 : 40));

@@ -2,11 +2,11 @@ package dev.lockstep.block.quorum;
 
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
-import dev.lockstep.block.AbandonableCalls.Call;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.IoAction;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.drive.SimulatedDrive;
 import dev.lockstep.block.drive.SimulatedDrive.Fault;
@@ -125,7 +125,7 @@ final class HistoryStorage {
             this.file = file;
         }
 
-        private void change(Set<WriteFlag> flags, Call call) throws BlockException {
+        private void change(Set<WriteFlag> flags, IoAction<BlockException> call) throws BlockException {
             changes.incrementAndGet();
             call.run();
             modified = CLOCK.incrementAndGet();

@@ -1,6 +1,6 @@
 package dev.lockstep.block.filter.copybeforewrite;
 
-import dev.lockstep.block.AbandonableCalls;
+import dev.lockstep.block.Abandonment;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.CopyBuffers;
@@ -24,7 +24,7 @@ public final class CopyBeforeWrite extends TrackingFilter implements SnapshotSou
     private final Gate snapshot;
     private final OnCbwError onError;
     private final Duration timeout;
-    private final AbandonableCalls copies = new AbandonableCalls();
+    private final Abandonment copies = new Abandonment();
 
     /// The clusters that may have been changed through the filter.
     private final ClusterBitmap changed;

@@ -1,10 +1,12 @@
 package dev.lockstep.block.quorum.member;
 
-import dev.lockstep.block.AbandonableCalls;
+import dev.lockstep.block.BackgroundCall;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.FileCalls;
+import dev.lockstep.block.IoAction;
+import dev.lockstep.block.IoConsumer;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.FileVersion;
 import dev.lockstep.block.file.ImageSite;
@@ -58,7 +60,7 @@ public record Arrival(
         Arrival[] found = new Arrival[children.size()];
         AtomicInteger needed = new AtomicInteger(io.settings.threshold());
         Queue<Voter> waiting = new ConcurrentLinkedQueue<>(children);
-        Function<Boolean, AbandonableCalls.Action<Voter>> opener = mayHang -> child -> {
+        Function<Boolean, IoConsumer<Voter>> opener = mayHang -> child -> {
             Arrival arrival = open(io, child, mayHang);
             found[children.indexOf(child)] = arrival;
             if (arrival.failure == null) {
@@ -71,7 +73,7 @@ public record Arrival(
             waiting.remove(child);
         };
         if (children.size() > needed.get()) {
-            AbandonableCalls.overlapIfSlow(children, io.settings.ioTimeout(), opener.apply(true));
+            BackgroundCall.runEach(children, io.settings.ioTimeout(), opener.apply(true));
         }
         while (needed.get() > 0) {
             waiting.removeIf(it -> !it.isMember());
@@ -96,7 +98,7 @@ public record Arrival(
     /// @throws BlockException if a later release has written its state
     static Arrival open(ChildIo io, Voter voter, boolean mayHang) throws BlockException {
         AtomicReference<Arrival> found = new AtomicReference<>();
-        FileCalls.Action<IOException> opening = () -> {
+        IoAction<IOException> opening = () -> {
             Report before = inspectFile(voter);
             voter.use(voter.source.open());
             found.set(examine(io, voter, before));

@@ -4,10 +4,11 @@ import static dev.lockstep.block.Units.SECTOR_BYTES;
 import static dev.lockstep.block.quorum.vote.Comparison.PAGE_BYTES;
 import static java.nio.charset.StandardCharsets.US_ASCII;
 
-import dev.lockstep.block.AbandonableCalls;
+import dev.lockstep.block.BackgroundCall;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Digests;
 import dev.lockstep.block.ExtentLimit;
+import dev.lockstep.block.IoConsumer;
 import dev.lockstep.block.RangeSet;
 import dev.lockstep.block.RangeSet.Run;
 import dev.lockstep.block.Zeroes;
@@ -98,8 +99,8 @@ final class ContentCheck {
         ranges.add(first, first + bytes / PAGE_BYTES * PAGE_BYTES);
     }
 
-    private void forEach(List<Subject> subjects, AbandonableCalls.Action<Subject> action) throws BlockException {
-        AbandonableCalls.overlapIfSlow(subjects, timeout, subject -> {
+    private void forEach(List<Subject> subjects, IoConsumer<Subject> action) throws BlockException {
+        BackgroundCall.runEach(subjects, timeout, subject -> {
             try {
                 if (!failures.containsKey(subject.voter)) {
                     action.run(subject);

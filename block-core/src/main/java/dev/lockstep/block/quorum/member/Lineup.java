@@ -1,6 +1,6 @@
 package dev.lockstep.block.quorum.member;
 
-import dev.lockstep.block.AbandonableCalls;
+import dev.lockstep.block.BackgroundCall;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.file.FileVersion;
 import dev.lockstep.block.quorum.state.ChildImage;
@@ -19,7 +19,6 @@ import java.util.ArrayList;
 import java.util.Comparator;
 import java.util.List;
 import java.util.Objects;
-import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.function.ToLongFunction;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
@@ -77,13 +76,12 @@ final class Lineup {
                 .filter(ChildSource::hasLastingName)
                 .map(it -> ServerState.keyOf(Voter.placeOf(it)))
                 .toList();
-        List<Path> found = new CopyOnWriteArrayList<>();
         try {
-            new AbandonableCalls().run(io.settings.ioTimeout(), () -> found.addAll(io.store.server.host.find(keys)));
+            return BackgroundCall.start(() -> io.store.server.host.find(keys)).joinWithin(io.settings.ioTimeout());
         } catch (BlockException e) {
             ChildIo.LOG.warn("cannot search the state directory for the quorum: {}", e.getMessage());
+            return List.of();
         }
-        return List.copyOf(found);
     }
 
     private long knownNames(StateCopy.Contents state) {

@@ -1,10 +1,10 @@
 package dev.lockstep.block.quorum.member;
 
-import dev.lockstep.block.AbandonableCalls;
 import dev.lockstep.block.Attempts;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.IoAction;
 import dev.lockstep.block.RangeSet;
 import dev.lockstep.block.file.FileVersion;
 import dev.lockstep.block.file.ImageSite;
@@ -189,7 +189,7 @@ public final class Membership {
     }
 
     /// Runs a change of the children while no request and no other change is in flight.
-    void change(AbandonableCalls.Call change) throws BlockException {
+    void change(IoAction<BlockException> change) throws BlockException {
         changing.acquireUninterruptibly();
         try (var _ = io.lockAll()) {
             change.run();

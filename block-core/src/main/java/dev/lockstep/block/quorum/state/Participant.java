@@ -1,10 +1,10 @@
 package dev.lockstep.block.quorum.state;
 
-import dev.lockstep.block.AbandonableCalls;
+import dev.lockstep.block.BackgroundCall;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.FileCalls;
-import dev.lockstep.block.FileCalls.Action;
+import dev.lockstep.block.IoAction;
 import dev.lockstep.block.file.FileErrors;
 import java.io.IOException;
 import java.time.Duration;
@@ -53,9 +53,9 @@ public abstract class Participant {
     }
 
     /// Runs a call with a time-out, even if the storage is offline.
-    public final void probe(Duration timeout, Action<IOException> call) throws BlockException {
+    public final void probe(Duration timeout, IoAction<IOException> call) throws BlockException {
         detachedCalls.incrementAndGet();
-        new AbandonableCalls().run(timeout, () -> {
+        BackgroundCall.runWithin(timeout, () -> {
             try {
                 call.run();
             } catch (IOException e) {
@@ -68,7 +68,7 @@ public abstract class Participant {
 
     /// Runs a call that opens a file. If an earlier one of this process still hangs, its time counts too, because a
     /// server may open its quorum twice while it starts.
-    public final void probeOpening(String place, Duration timeout, Action<IOException> call) throws BlockException {
+    public final void probeOpening(String place, Duration timeout, IoAction<IOException> call) throws BlockException {
         long now = System.nanoTime();
         long waited = now - OPENING.computeIfAbsent(place, _ -> now);
         probe(Duration.ofNanos(Math.max(timeout.toNanos() - waited, timeout.toNanos() / SUSPECT_DIVISOR)), () -> {

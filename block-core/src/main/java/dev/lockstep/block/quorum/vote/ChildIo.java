@@ -7,6 +7,7 @@ import dev.lockstep.block.BufferPool;
 import dev.lockstep.block.ByteBudget;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.ExtentLimit;
+import dev.lockstep.block.IoCall;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.RangeSet;
 import dev.lockstep.block.RangeSet.Run;
@@ -15,7 +16,6 @@ import dev.lockstep.block.copy.CopyOptions;
 import dev.lockstep.block.copy.ExtentMaps;
 import dev.lockstep.block.copy.Sink;
 import dev.lockstep.block.copy.SparseSink;
-import dev.lockstep.block.file.IoCall;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.quorum.state.Ballot;
 import dev.lockstep.block.quorum.state.StateCopy;
@@ -264,7 +264,7 @@ public final class ChildIo {
     /// in its range. The caller holds the lock of its blocks.
     ///
     /// @return the rest of [#change], which must be called; null if nothing has been started
-    public @Nullable IoCall<Boolean> startChange(
+    public @Nullable IoCall<Boolean, BlockException> startChange(
             WriteRecord record, long offset, ByteBuffer data, ChecksumUpdate update) {
         int length = data.remaining();
         List<Voter> all = ledger.all();

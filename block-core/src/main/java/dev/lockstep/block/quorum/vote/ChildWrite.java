@@ -1,7 +1,7 @@
 package dev.lockstep.block.quorum.vote;
 
 import dev.lockstep.block.BlockException;
-import dev.lockstep.block.FileCalls;
+import dev.lockstep.block.IoAction;
 import dev.lockstep.block.Pending;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.WriteRecord;
@@ -67,7 +67,7 @@ final class ChildWrite implements WriteRecord.Step {
     /// Returns when the child has the data. It blocks unless the record is complete.
     void await() throws IOException {
         Pending started = attempt.await();
-        FileCalls.Action<IOException> write = () -> child.gate().write(offset, data.duplicate(), WriteFlag.NONE);
+        IoAction<IOException> write = () -> child.gate().write(offset, data.duplicate(), WriteFlag.NONE);
         if (started != null) {
             guard(started::await);
         } else if (isGuarded) {
@@ -77,7 +77,7 @@ final class ChildWrite implements WriteRecord.Step {
         }
     }
 
-    private <X extends Exception> void guard(FileCalls.Action<X> requests) throws X {
+    private <X extends Exception> void guard(IoAction<X> requests) throws X {
         if (isGuarded) {
             child.onCheckedConnection(requests);
         } else {

@@ -1,9 +1,10 @@
 package dev.lockstep.block.quorum.vote;
 
-import dev.lockstep.block.AbandonableCalls;
+import dev.lockstep.block.BackgroundCall;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.FileCalls;
+import dev.lockstep.block.IoConsumer;
 import dev.lockstep.block.Polling;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.RangeSet;
@@ -407,9 +408,9 @@ public final class StateStore {
     }
 
     /// Runs an action that has a time-out, so that all files that hang share one. A file that fails goes offline.
-    private void forEach(List<StateCopy> copies, AbandonableCalls.Action<StateCopy> action) {
+    private void forEach(List<StateCopy> copies, IoConsumer<StateCopy> action) {
         try {
-            AbandonableCalls.overlapIfSlow(copies, settings.ioTimeout(), copy -> {
+            BackgroundCall.runEach(copies, settings.ioTimeout(), copy -> {
                 try {
                     action.run(copy);
                 } catch (BlockException e) {

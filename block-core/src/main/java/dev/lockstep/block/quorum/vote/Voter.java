@@ -3,7 +3,7 @@ package dev.lockstep.block.quorum.vote;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
-import dev.lockstep.block.FileCalls;
+import dev.lockstep.block.IoAction;
 import dev.lockstep.block.RangeSet;
 import dev.lockstep.block.file.FileVersion;
 import dev.lockstep.block.file.ImageSite;
@@ -226,7 +226,7 @@ public final class Voter extends Participant {
     }
 
     /// Runs a write, unless it would reach a disk that has not been checked since a reconnect.
-    void change(FileCalls.Action<IOException> write) throws IOException {
+    void change(IoAction<IOException> write) throws IOException {
         if (hasReconnected()) {
             throw new BlockException(Kind.GONE, this + " has reconnected");
         }
@@ -234,7 +234,7 @@ public final class Voter extends Participant {
     }
 
     /// Runs requests that fail instead of reaching a connection that has not been checked.
-    <X extends Exception> void onCheckedConnection(FileCalls.Action<X> write) throws X {
+    <X extends Exception> void onCheckedConnection(IoAction<X> write) throws X {
         if (remote == null) {
             write.run();
         } else {

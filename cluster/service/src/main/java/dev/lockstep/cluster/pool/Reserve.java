@@ -3,8 +3,8 @@ package dev.lockstep.cluster.pool;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.IoCall;
 import dev.lockstep.block.WriteFlag;
-import dev.lockstep.block.file.IoCall;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.journal.SpaceGuard;
 import dev.lockstep.runtime.Deadline;
@@ -166,7 +166,8 @@ public final class Reserve {
     /// @param neededBytes the most that the write may allocate
     /// @param earlierBytes what the writes that began earlier may allocate
     /// @param exactBytes determines what the write allocates
-    private boolean fits(long neededBytes, long earlierBytes, IoCall<Long> exactBytes) throws BlockException {
+    private boolean fits(long neededBytes, long earlierBytes, IoCall<Long, BlockException> exactBytes)
+            throws BlockException {
         Pool.Space now = measure(space);
         Purpose current = purpose.get();
         long reserve = now.reserveBytes();
@@ -265,13 +266,13 @@ public final class Reserve {
         }
 
         /// Returns the space that a discard frees to the allowance.
-        private void release(long offset, long length, IoCall<Boolean> discard) throws BlockException {
+        private void release(long offset, long length, IoCall<Boolean, BlockException> discard) throws BlockException {
             long bytes = spentBytes.get() == 0 ? 0 : Math.max(0, length - holeBytes(offset, length));
             boolean _ = discard.run();
             spentBytes.updateAndGet(spent -> Math.max(0, spent - bytes));
         }
 
-        private void allocate(long offset, long length, IoCall<Boolean> write) throws BlockException {
+        private void allocate(long offset, long length, IoCall<Boolean, BlockException> write) throws BlockException {
             long bytes = blockBytes(offset, length);
             long pending = pendingBytes.addAndGet(bytes);
             try {

@@ -1,9 +1,9 @@
 package dev.lockstep.block.replication;
 
-import dev.lockstep.block.AbandonableCalls;
-import dev.lockstep.block.AbandonableCalls.Call;
+import dev.lockstep.block.Abandonment;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.IoAction;
 import dev.lockstep.block.Pending;
 import dev.lockstep.block.Units;
 import dev.lockstep.block.graph.Abortable;
@@ -48,7 +48,7 @@ final class Primary implements Role {
     /// Whether the node was opened on a link to another host. A replica may also be local from the start.
     private final boolean isRemote;
 
-    private final AbandonableCalls calls = new AbandonableCalls();
+    private final Abandonment calls = new Abandonment();
     private final CountDownLatch closed = new CountDownLatch(1);
     private final Queue<CountDownLatch> drains = new ConcurrentLinkedQueue<>();
 
@@ -263,7 +263,7 @@ final class Primary implements Role {
     /// Runs a request on the replica, and records a failure instead of passing it to the guest.
     ///
     /// @param request may outlive this call, so it must not use the caller's buffers
-    void forward(Call request) {
+    void forward(IoAction<BlockException> request) {
         if (device.stage() != Stage.RUNNING) {
             return;
         }

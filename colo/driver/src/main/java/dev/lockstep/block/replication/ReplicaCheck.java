@@ -1,10 +1,10 @@
 package dev.lockstep.block.replication;
 
-import dev.lockstep.block.AbandonableCalls.Call;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.ExtentLimit;
+import dev.lockstep.block.IoAction;
 import dev.lockstep.block.graph.Access;
 import dev.lockstep.block.graph.Change;
 import dev.lockstep.block.graph.Gate;
@@ -152,7 +152,7 @@ final class ReplicaCheck implements Runnable {
         }
     }
 
-    private void onReplica(Call request) throws BlockException {
+    private void onReplica(IoAction<BlockException> request) throws BlockException {
         primary.forward(request);
         if (!isWanted()) {
             throw new BlockException(Kind.GONE, "the comparison was interrupted");

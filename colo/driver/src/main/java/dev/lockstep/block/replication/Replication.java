@@ -1,8 +1,8 @@
 package dev.lockstep.block.replication;
 
-import dev.lockstep.block.AbandonableCalls.Call;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.IoAction;
 import dev.lockstep.block.Polling;
 import dev.lockstep.block.graph.Change;
 import dev.lockstep.block.graph.Graph;
@@ -306,7 +306,7 @@ public final class Replication implements AutoCloseable {
     }
 
     /// Runs steps whose failure leaves the guest's view between two checkpoints.
-    private static void discardCheckpoint(List<Disk> disks, Call steps) throws BlockException {
+    private static void discardCheckpoint(List<Disk> disks, IoAction<BlockException> steps) throws BlockException {
         try {
             steps.run();
         } catch (BlockException e) {
@@ -457,7 +457,7 @@ public final class Replication implements AutoCloseable {
         }
     }
 
-    private void runExclusively(Call action) throws BlockException {
+    private void runExclusively(IoAction<BlockException> action) throws BlockException {
         if (!idle.tryAcquire()) {
             throw new BlockException(Kind.INVALID, "another command is changing the replication: try again");
         }

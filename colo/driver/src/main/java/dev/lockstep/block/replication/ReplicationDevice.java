@@ -1,9 +1,9 @@
 package dev.lockstep.block.replication;
 
-import dev.lockstep.block.AbandonableCalls.Call;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.IoAction;
 import dev.lockstep.block.Pending;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.WriteRecord;
@@ -227,7 +227,7 @@ public final class ReplicationDevice extends FilterDevice implements Drainable, 
         }
     }
 
-    private void pass(Call request) throws BlockException {
+    private void pass(IoAction<BlockException> request) throws BlockException {
         if (role instanceof Primary primary) {
             primary.forward(request);
         } else {

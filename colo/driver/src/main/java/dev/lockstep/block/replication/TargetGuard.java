@@ -1,10 +1,10 @@
 package dev.lockstep.block.replication;
 
-import dev.lockstep.block.AbandonableCalls.Call;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Capabilities;
+import dev.lockstep.block.IoAction;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.WriteGuard;
@@ -70,7 +70,7 @@ final class TargetGuard extends FilterDevice implements WriteGuard {
         }
     }
 
-    private void change(boolean mayDecline, Call request) throws BlockException {
+    private void change(boolean mayDecline, IoAction<BlockException> request) throws BlockException {
         try {
             secondary.beginWrite();
             request.run();

@@ -5,10 +5,10 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertNotNull;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import dev.lockstep.block.AbandonableCalls.Call;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.DiskModel;
+import dev.lockstep.block.IoAction;
 import dev.lockstep.block.Records;
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
@@ -212,7 +212,7 @@ class ReplicationHistoryTest {
             }
         }
 
-        private boolean attempt(String step, Call call) {
+        private boolean attempt(String step, IoAction<BlockException> call) {
             try {
                 call.run();
                 steps.add(step);

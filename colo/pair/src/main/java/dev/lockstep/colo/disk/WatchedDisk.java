@@ -1,5 +1,7 @@
 package dev.lockstep.colo.disk;
 
+import dev.lockstep.block.Abandonment;
+import dev.lockstep.block.BackgroundCall;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
@@ -14,10 +16,10 @@ import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.WriteRecord;
 import dev.lockstep.block.checksum.BadBlock;
 import dev.lockstep.block.file.Flusher;
+import dev.lockstep.block.file.IoPool;
 import dev.lockstep.block.file.PageCache;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Startable;
-import dev.lockstep.colo.disk.DiskCalls.Call;
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.unix.LoopThreads;
 import java.nio.ByteBuffer;
@@ -25,13 +27,16 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Objects;
 import java.util.Set;
+import java.util.concurrent.Executor;
+import java.util.concurrent.Semaphore;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
 /// Reports the failures of a node's storage, including I/O that does not complete in time.
 ///
-/// A blocking request runs apart from its caller ([DiskCalls]), so that the caller can abandon it after the primary
+/// A blocking request runs apart from its caller as a [BackgroundCall], so that the caller can abandon it after the
+/// primary
 /// role has moved and can repeat it on the new primary. A write to the page cache may block too, and the caller of
 /// `writeNow` cannot abandon it. While the node has a successor, an event loop therefore writes only with a record.
 public final class WatchedDisk {
@@ -187,7 +192,11 @@ public final class WatchedDisk {
     /// The disk as one `DataPath` uses it, and the guard for that path's other I/O.
     public final class Device extends FilterDevice implements Startable, IoGuard {
         private final String name = description();
-        private final DiskCalls calls = new DiskCalls(name, this::failed);
+        private final Abandonment calls = new Abandonment();
+
+        /// Limits the calls that sync on a platform thread. A virtual thread passes a sync on, which costs two
+        /// wake-ups.
+        private final Semaphore syncThreads = new Semaphore(8);
 
         private Device(BlockDevice disk) {
             super(disk);
@@ -201,14 +210,14 @@ public final class WatchedDisk {
 
         /// Fails the requests that wait for the disk, and all later ones.
         public void abandon() {
-            calls.abandon();
+            calls.abandon(new BlockException(Kind.GONE, "%s: this node no longer serves the disk".formatted(name)));
         }
 
         /// Requests run on virtual threads or on those of an event loop. The node's own work is not abandoned.
         @Override
         public void run(String subject, Io io) throws BlockException {
             if (Thread.currentThread().isVirtual() || LoopThreads.isCurrent()) {
-                calls.startSyncing(watchFile(subject), io).join(true);
+                new Call(watchFile(subject), io).startSyncing().join(true);
                 return;
             }
             try (var _ = watchFile(subject)) {
@@ -273,12 +282,12 @@ public final class WatchedDisk {
             Write write = new Write(offset, source);
             return flags.contains(WriteFlag.FUA)
                     ? startSyncing(write.range, () -> write.runBlocking(true))
-                    : write.asCall().start();
+                    : start(write.range, () -> write.runBlocking(false));
         }
 
         @Override
         public Pending startWriteNow(WriteRecord record, long offset, ByteBuffer source) {
-            DiskCalls.CachedWrite call = new Write(offset, source).asCall();
+            RecordedWrite call = new RecordedWrite(new Write(offset, source));
             record.addWrite(call);
             return call;
         }
@@ -298,16 +307,12 @@ public final class WatchedDisk {
                         : source.duplicate();
             }
 
-            DiskCalls.CachedWrite asCall() {
-                return calls.new CachedWrite(watchdog.begin(name, range), () -> runBlocking(false), this::runCached);
-            }
-
             void runBlocking(boolean isDurable) throws BlockException {
                 child.write(range.offset(), data, WriteFlag.NONE);
                 end(isDurable);
             }
 
-            private boolean runCached() throws BlockException {
+            boolean runCached() throws BlockException {
                 boolean isCached = WriteBatch.writeCached(child, range.offset(), data);
                 if (isCached) {
                     end(false);
@@ -322,6 +327,90 @@ public final class WatchedDisk {
                 if (!isDurable) {
                     wroteCached(range);
                 }
+            }
+        }
+
+        /// A write that an event loop makes, unless the disk declines it.
+        private final class RecordedWrite extends Call implements WriteRecord.Step {
+            private final Write write;
+
+            RecordedWrite(Write write) {
+                super(watchdog.begin(name, write.range), () -> write.runBlocking(false));
+                this.write = write;
+            }
+
+            @Override
+            public boolean runNow() {
+                try {
+                    if (!calls.isAbandoned() && write.runCached()) {
+                        complete(null);
+                        return true;
+                    }
+                } catch (BlockException | RuntimeException | Error e) {
+                    complete(e);
+                }
+                return false;
+            }
+
+            @Override
+            public void runElsewhere() {
+                if (!isDone()) {
+                    var _ = startOn(Thread::startVirtualThread);
+                }
+            }
+        }
+
+        /// Blocking I/O, which the [IoWatchdog] times until it ends.
+        private class Call extends BackgroundCall<Boolean> implements Pending {
+            private final IoWatchdog.Operation operation;
+
+            Call(IoWatchdog.Operation operation, Io io) {
+                super(() -> {
+                    calls.throwIfAbandoned();
+                    io.run();
+                    return true;
+                });
+                this.operation = operation;
+            }
+
+            /// A secondary abandons nothing, so its [WriteBatch] does the I/O itself.
+            Call startOn(Executor threads) {
+                if (WriteBatch.isCurrent()) {
+                    run();
+                } else {
+                    threads.execute(this);
+                }
+                return this;
+            }
+
+            Call startSyncing() {
+                return startOn(call -> IoPool.start(syncThreads, call));
+            }
+
+            @Override
+            protected void complete(@Nullable Throwable outcome) {
+                operation.close();
+                super.complete(outcome);
+            }
+
+            /// Waits for a request to the disk, and reports its failure.
+            @Override
+            public void await() throws BlockException {
+                try {
+                    join(true);
+                } catch (BlockException e) {
+                    failed(operation.range(), e);
+                    throw e;
+                }
+            }
+
+            /// Waits for the I/O, and throws its failure.
+            void join(boolean mayAbandon) throws BlockException {
+                if (mayAbandon && !calls.await(this)) {
+                    operation.abandon();
+                    calls.throwIfAbandoned();
+                }
+                var _ = this.<BlockException>join();
             }
         }
 
@@ -369,7 +458,7 @@ public final class WatchedDisk {
                 child.flush();
             };
             Io durableWrite = () -> DurableWrite.run(range.offset(), range.length(), both::run);
-            return calls.startSyncing(operation, range.write() ? durableWrite : both);
+            return new Call(operation, range.write() ? durableWrite : both).startSyncing();
         }
 
         @Override
@@ -415,7 +504,7 @@ public final class WatchedDisk {
         }
 
         private Call start(Failure range, Io io) {
-            return calls.start(watchdog.begin(name, range), io);
+            return new Call(watchdog.begin(name, range), io).startOn(Thread::startVirtualThread);
         }
 
         private void failed(Failure range, BlockException error) {

@@ -4,6 +4,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.FileCalls;
+import dev.lockstep.block.IoAction;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.SideFiles;
 import dev.lockstep.block.graph.Node;
@@ -31,7 +32,7 @@ record BitmapMove(Volume volume, Path target) {
     private static final List<String> TEXTS = List.of(GuestProcesses.SUFFIX, FormerPositions.SUFFIX);
 
     /// Moves the bitmap if `commit` succeeds.
-    void run(FileCalls.Action<BlockException> commit) throws BlockException {
+    void run(IoAction<BlockException> commit) throws BlockException {
         Path source = volume.logFile;
         volume.maintenance.lock();
         volume.history.storing.lock();
@@ -52,7 +53,7 @@ record BitmapMove(Volume volume, Path target) {
         return ImagePlace.of(file.toAbsolutePath().toString()).name();
     }
 
-    private void move(Path source, FileCalls.Action<BlockException> commit) throws BlockException {
+    private void move(Path source, IoAction<BlockException> commit) throws BlockException {
         FileCalls.run(() -> prepareTarget(source));
         WriteIntentBitmap fresh = volume.openLog(target, volume.size);
         List<Path> links = Node.filesBehind(volume.disk).stream()

@@ -6,7 +6,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.Capabilities.Support;
-import dev.lockstep.block.FileCalls;
+import dev.lockstep.block.IoAction;
 import dev.lockstep.block.RangeLock.Hold;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.filter.FilterDevice;
@@ -94,7 +94,7 @@ final class ProtectedDisk extends FilterDevice implements Resizable, ReplicatedD
     }
 
     @Override
-    public void switchImage(Path image, FileCalls.Action<BlockException> commit) throws BlockException {
+    public void switchImage(Path image, IoAction<BlockException> commit) throws BlockException {
         boolean hasMoved = !image.equals(volume.image);
         if (hasMoved && isBitmapWithImage) {
             new BitmapMove(volume, DiskAgent.defaultBitmap(volume.name, image)).run(commit);

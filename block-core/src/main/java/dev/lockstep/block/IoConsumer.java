@@ -1,0 +1,7 @@
+package dev.lockstep.block;
+
+/// Work on one item, which may block and fail.
+@FunctionalInterface
+public interface IoConsumer<T> {
+    void run(T item) throws BlockException;
+}
