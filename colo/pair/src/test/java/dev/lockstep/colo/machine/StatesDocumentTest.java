@@ -51,7 +51,7 @@ class StatesDocumentTest {
             # Stored states and their outcomes
 
             These tables show what `colo primary`, `colo secondary` and `colo failover` do for each state that a state file can hold. A number refers to a [reason](#reasons-for-a-refusal).
-            [What a node does when it starts](../replication-states.md) covers `colo node`, and [Replication concepts](../replication-concepts.md) explains the terms.
+            [What a node does when it starts](../replication-concepts.md#what-a-node-does-when-it-starts) covers `colo node`, and the [glossary](../glossary.md#a-pair) explains the terms.
 
             | term | meaning |
             |---|---|
