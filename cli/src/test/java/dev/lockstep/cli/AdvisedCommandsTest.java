@@ -67,6 +67,9 @@ class AdvisedCommandsTest {
             "SystemServices.java",
             Set.of("--create"));
 
+    /// A command's heading in `docs/qmp.md`, or the first cell of a row in its table of QEMU's commands.
+    private static final Pattern DOCUMENTED_COMMANDS = Pattern.compile("(?m)^(### \\S+$|\\| `[^|]+)");
+
     /// A monitor command that is advised through `lockstep ctl`.
     private static final Pattern MONITOR_COMMAND =
             Pattern.compile("lockstep ctl (?:--monitor \\S+ )?([a-z]+[-_][a-z_-]+)");
@@ -90,7 +93,11 @@ class AdvisedCommandsTest {
         Set<String> unknown = new TreeSet<>();
         int commands = 0;
         // QmpDocumentTest keeps this page equal to the declarations.
-        List<String> reference = Files.readAllLines(ROOT.resolve("docs/qmp.md"));
+        List<String> monitorCommands = DOCUMENTED_COMMANDS
+                .matcher(Files.readString(ROOT.resolve("docs/qmp.md")))
+                .results()
+                .flatMap(found -> Stream.of(found.group().split("[#|`, ]+", -1)))
+                .toList();
         for (Path file : productFiles()) {
             String name = file.getFileName().toString();
             boolean isJava = name.endsWith(".java");
@@ -100,7 +107,7 @@ class AdvisedCommandsTest {
                 MONITOR_COMMAND
                         .matcher(text)
                         .results()
-                        .filter(it -> !reference.contains("### " + it.group(1)))
+                        .filter(it -> !monitorCommands.contains(it.group(1)))
                         .forEach(it -> unknown.add(name + ": " + it.group()));
                 if (isJava) {
                     unknownOptions(file.subpath(1, 3).toString(), text).stream()

@@ -1,6 +1,6 @@
 package dev.lockstep.cli.qmp;
 
-import static java.util.stream.Collectors.joining;
+import static java.util.stream.Collectors.partitioningBy;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import dev.lockstep.block.BlockDevice;
@@ -23,10 +23,7 @@ import dev.lockstep.control.command.Command;
 import dev.lockstep.control.ondemand.HoldCommand;
 import dev.lockstep.control.ondemand.OnDemandExports;
 import dev.lockstep.nbd.Address;
-import dev.lockstep.qmp.ArgumentType.ListOf;
-import dev.lockstep.qmp.ArgumentType.Structure;
 import dev.lockstep.qmp.CommandType;
-import dev.lockstep.qmp.Parameter;
 import dev.lockstep.qmp.QmpServer;
 import dev.lockstep.repagent.Protocol;
 import dev.lockstep.repagent.agent.Agent;
@@ -38,13 +35,14 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.time.InstantSource;
-import java.util.Comparator;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
+import java.util.Set;
 import java.util.function.Function;
+import java.util.regex.Pattern;
 import org.jspecify.annotations.Nullable;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
@@ -55,18 +53,48 @@ class QmpDocumentTest {
     private static final Path DOCUMENT =
             Path.of("..", "docs", "qmp.md").toAbsolutePath().normalize();
 
-    /// The fewest arguments that are described by a reference to an earlier command.
-    private static final int SHARED_ARGUMENTS_MIN = 3;
+    /// The commands whose reply other commands of their server share, and with which it is described.
+    private static final List<String> OWNERS_OF_REPLIES = List.of(
+            "vm-status",
+            "volume-status",
+            "guest-start",
+            "snapshot-list",
+            "cluster-drive-add",
+            "cluster-etcd-members",
+            "cluster-rotate-key");
+
+    /// The commands that only Lockstep's own processes send to each other.
+    private static final Pattern INTERNAL = Pattern.compile("x-host-.*|poll-volumes|vm-discard-standby|vm-set-power");
+
+    /// The meanings of arguments that the introduction of their section gives, or that only repeat the argument's name.
+    private static final Set<String> COMMON_MEANINGS = Set.of(
+            "The job ID. The job remains until `job-dismiss`.",
+            "The quorum.",
+            "The volume's name.",
+            "The volume.",
+            "The guest's name.",
+            "The guest.",
+            "The host's name.",
+            "The name of the libvirt domain.",
+            "The snapshot, as VOLUME@NAME.",
+            "The name is GUEST@NAME.",
+            "The host's name; by default, this host.",
+            "How many seconds to wait for the result; 0 returns once the request is stored. Default: 0.",
+            "The name of the machine.",
+            "The name of a machine. Default: all machines.");
 
     private final StringBuilder document = new StringBuilder("""
         # QMP commands
 
         This page lists the monitor commands of the [daemon](#daemon), a [directory's server](#directory-and-overlays), a [pair's node](#pair), a [virtual machine](#virtual-machine), a [cluster's host](#cluster),
-        the [hub](#hub) and the [agent](#agent). `QmpDocumentTest` generates it from their declarations and their replies. [monitoring.md](monitoring.md#events) lists the events.
+        the [hub](#hub) and the [agent](#agent). `QmpDocumentTest` generates it, without the commands that only Lockstep's servers send to each other. [monitoring.md](monitoring.md#events) lists the events.
 
-        A type in brackets is a list. A command succeeds with `{"return": REPLY}`, or fails with `{"error": {"class": ..., "desc": ...}}`. One of Lockstep's own commands
-        returns `{}` unless its reply is described. Later releases may add members to a reply.
+        A command succeeds with `{"return": REPLY}`, or fails with `{"error": {"class": ..., "desc": ...}}`. One of Lockstep's own commands returns `{}` unless its reply is described. Later releases may add members to a reply.
+        A type in brackets is a list. An optional `bool` is false by default, unless its command states otherwise, or changes only the settings that it is given.
         """);
+
+    /// The command with which each argument that is an object has been described.
+    private final Map<List<Field>, String> describedObjects = new HashMap<>();
 
     @Test
     void the_document_agrees_with_the_commands(@TempDir Path directory) throws Exception {
@@ -75,12 +103,27 @@ class QmpDocumentTest {
             try (Daemon _ = new Daemon(monitor)) {
                 Map<String, String> replies =
                         QmpReplies.ofDaemon(monitor, directory.resolve("nbd").toString());
-                section("Daemon", """
-                        These commands have QEMU's names, types and defaults. Unless a reply is described here, it is the one in the
-                        [QEMU Storage Daemon QMP Reference Manual](https://www.qemu.org/docs/master/interop/qemu-storage-daemon-qmp-ref.html), or for
-                        commands that only the emulator has, in the [QEMU QMP Reference Manual](https://www.qemu.org/docs/master/interop/qemu-qmp-ref.html).
-                        [daemon.md](daemon.md) shows how to use them.\
-                        """, monitor.commands(), name -> replies.getOrDefault(name, ""));
+                Map<Boolean, List<CommandType>> inQemu =
+                        monitor.commands().stream().collect(partitioningBy(QemuCommands::includes));
+                document.append("""
+
+                        ## Daemon
+
+                        [daemon.md](daemon.md) shows how to use these commands.
+
+                        ### QEMU's commands
+
+                        These commands have the types, defaults and replies of the
+                        [QEMU Storage Daemon QMP Reference Manual](https://www.qemu.org/docs/master/interop/qemu-storage-daemon-qmp-ref.html), or, if
+                        only the emulator has them, of the [QEMU QMP Reference Manual](https://www.qemu.org/docs/master/interop/qemu-qmp-ref.html).
+                        Required arguments are bold, the members of an object are in parentheses, and `...` stands for the options of a driver or a type. An object `options` takes those too.
+
+                        """).append(QemuCommands.describe(inQemu.getOrDefault(true, List.of())));
+                section(
+                        "Daemon: Lockstep's own commands",
+                        "QEMU lacks these commands. In those of a quorum, `node-name` is the quorum, and the job `job-id` remains until `job-dismiss`.",
+                        inQemu.getOrDefault(false, List.of()),
+                        name -> replies.getOrDefault(name, ""));
             }
             section(
                     "Directory and overlays",
@@ -143,18 +186,17 @@ class QmpDocumentTest {
         ClusterSetup.prepare(config);
         GuestHelper absent = new GuestHelper(directory.resolve("no-libvirt"), config.toRecord(), config.tls());
         try (ClusterService service = ClusterService.start(config, Environment.open(config, absent))) {
-            section(
-                    "Cluster",
-                    """
-                    Each host of a [cluster](cluster.md) accepts these commands on its monitor and, apart from `poll-volumes` and `query-volumes`, on its control socket.
-                    The `lockstep cluster`, `volume` and `guest` commands use them. Commands that begin with `x-host-` are internal, and are not listed.
+            section("Cluster", """
+                    Each host of a [cluster](cluster.md) accepts these commands on its monitor and, apart from `query-volumes`, on its control socket.
+                    A client of the monitor that passes `"volume": NAME` to `qmp_capabilities` has the commands of that volume's [node](#pair) instead.
 
-                    A client of the monitor that passes `"volume": NAME` to `qmp_capabilities` has the commands of that volume's [node](#pair) instead.\
-                    """,
-                    without(common, service.nodes().monitor().commands()).stream()
-                            .filter(command -> !command.name().startsWith("x-host-"))
-                            .toList(),
-                    QmpReplies.ofCluster()::get);
+                    Unless a command describes them, these arguments mean:
+
+                    - `name` is the host, the volume or the guest on which the command acts. A guest has the name of its libvirt domain.
+                    - The `name` of a snapshot is `VOLUME@NAME`, or `GUEST@NAME` if `guest` is true.
+                    - `host` is by default the host that receives the command.
+                    - `timeout` is the number of seconds to wait for the result. With the default 0, the command returns once the request is stored.\
+                    """, without(common, service.nodes().monitor().commands()), QmpReplies.ofCluster()::get);
         }
     }
 
@@ -177,7 +219,7 @@ class QmpDocumentTest {
             Map<String, String> replies = QmpReplies.ofHubAndAgent(hub.monitor(), monitor);
             section(
                     "Hub",
-                    "The `lockstep hub` commands use these. See [hub.md](hub.md).",
+                    "The [hub](hub.md) accepts these commands. Where `machine` is optional, the default is all machines.",
                     without(common, hub.monitor().commands()),
                     replies::get);
             section(
@@ -196,86 +238,42 @@ class QmpDocumentTest {
     private void section(
             String title, String introduction, List<CommandType> commands, Function<String, @Nullable String> replies) {
         document.append("\n## %s\n\n%s\n".formatted(title, introduction));
-        Map<String, String> firstWithReply = new HashMap<>();
+        Map<String, String> ownerOfReply = new HashMap<>();
+        OWNERS_OF_REPLIES.forEach(name -> ownerOfReply.put(replies.apply(name), name));
         for (CommandType command : commands) {
-            document.append("\n### ").append(command.name()).append('\n');
-            if (!command.summary().isEmpty()) {
-                document.append('\n').append(command.summary()).append('\n');
+            String name = command.name();
+            if (INTERNAL.matcher(name).matches()) {
+                continue;
             }
-            arguments(command, commands.subList(0, commands.indexOf(command)));
-            String reply =
-                    Objects.requireNonNull(replies.apply(command.name()), "add to QmpReplies: " + command.name());
-            String first = firstWithReply.putIfAbsent(reply, command.name());
-            if (!reply.isEmpty()) {
-                document.append('\n').append(first == null ? reply : "Reply: as for %s.\n".formatted(link(first)));
-            }
+            document.append("\n### ").append(name).append('\n');
+            paragraph(QemuCommands.ONLY_IN_LOCKSTEP.matcher(command.summary()).replaceAll(""));
+            List<Field> arguments = command.arguments().members().stream()
+                    .map(member -> argument(name, Field.of(member)))
+                    .toList();
+            paragraph(arguments.isEmpty() ? "" : Field.describe("Arguments:", arguments));
+            String reply = Objects.requireNonNull(replies.apply(name), "add to QmpReplies: " + name);
+            String owner = reply.isEmpty() ? name : ownerOfReply.getOrDefault(reply, name);
+            paragraph(owner.equals(name) ? reply : "Reply: as for %s.".formatted(link(owner)));
         }
     }
 
-    /// Lists the arguments, apart from those that the most similar earlier command has too.
-    private void arguments(CommandType command, List<CommandType> earlier) {
-        Optional<CommandType> similar = earlier.stream()
-                .max(Comparator.comparingInt(other -> shared(command, other).size()))
-                .filter(other -> shared(command, other).size() >= SHARED_ARGUMENTS_MIN);
-        List<Parameter> shared = similar.map(other -> shared(command, other)).orElse(List.of());
-        String rows = command.arguments().members().stream()
-                .filter(member -> !shared.contains(member))
-                .map(member -> rows(member, ""))
-                .collect(joining());
-        if (rows.lines().count() == 1
-                && similar.isEmpty()
-                && !command.arguments().open()) {
-            Parameter only = command.arguments().members().getFirst();
-            document.append("\nArgument `%s` (%s%s): %s\n"
-                    .formatted(only.name(), type(only), only.optional() ? ", optional" : "", only.meaning())
-                    .replace(": \n", ".\n"));
-        } else if (!rows.isEmpty()) {
-            document.append("\n| argument | type | |\n|---|---|---|\n")
-                    .append(rows)
-                    .append(furtherArguments(command.arguments(), ""));
+    /// Returns an argument without what the page states elsewhere.
+    private Field argument(String command, Field declared) {
+        String first = declared.members().isEmpty() ? null : describedObjects.putIfAbsent(declared.members(), command);
+        if (first != null) {
+            return new Field(declared.name(), declared.type(), "As for %s.".formatted(link(first)), List.of());
         }
-        similar.ifPresent(other -> document.append("\nArguments as for %s: %s.\n"
-                .formatted(
-                        link(other.name()),
-                        shared.stream().map(member -> "`" + member.name() + "`").collect(joining(", ")))));
+        String meaning = declared.meaning().replace(" Default: false.", "");
+        return declared.withMeaning(COMMON_MEANINGS.contains(meaning) ? "" : meaning);
     }
 
-    private static List<Parameter> shared(CommandType command, CommandType other) {
-        List<String> rows = other.arguments().members().stream()
-                .map(member -> rows(member, ""))
-                .toList();
-        return command.arguments().members().stream()
-                .filter(member -> rows.contains(rows(member, "")))
-                .toList();
-    }
-
-    private static String type(Parameter member) {
-        return member.type().words().replace("|", " or ");
+    private void paragraph(String text) {
+        if (!text.isEmpty()) {
+            document.append('\n').append(text.stripTrailing()).append('\n');
+        }
     }
 
     private static String link(String command) {
         return "[`%s`](#%s)".formatted(command, command);
-    }
-
-    private static String rows(Parameter member, String prefix) {
-        String name = prefix + member.name();
-        String row = "| `%s`%s | %s | %s |\n"
-                .formatted(name, member.optional() ? ", optional" : "", type(member), member.meaning());
-        return switch (member.type()) {
-            case Structure inner -> row + rows(inner, name + ".");
-            case ListOf(Structure inner) -> row + rows(inner, name + ".N.");
-            default -> row;
-        };
-    }
-
-    private static String rows(Structure structure, String prefix) {
-        return structure.members().stream().map(member -> rows(member, prefix)).collect(joining())
-                + furtherArguments(structure, prefix);
-    }
-
-    private static String furtherArguments(Structure structure, String prefix) {
-        return structure.open()
-                ? "| `%s...` | | Further arguments, depending on the driver or type. |\n".formatted(prefix)
-                : "";
     }
 }

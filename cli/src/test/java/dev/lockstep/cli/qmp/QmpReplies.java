@@ -57,8 +57,7 @@ final class QmpReplies {
         QmpReplies replies = new QmpReplies();
         replies.run(daemon, "query-disk-health", Json.object());
         replies.descriptions.put(
-                "query-recent-events",
-                "Reply: the most recent events as they were sent, oldest first. QEMU has no such command.\n");
+                "query-recent-events", "Reply: the most recent events as they were sent, oldest first.\n");
         return replies.descriptions;
     }
 
@@ -68,7 +67,7 @@ final class QmpReplies {
                 Side.class.getClassLoader(),
                 new Class<?>[] {Side.class},
                 (_, method, _) ->
-                        method.getReturnType() == void.class ? null : ReplyTable.sample(method.getGenericReturnType()));
+                        method.getReturnType() == void.class ? null : ReplyText.sample(method.getGenericReturnType()));
         Map<String, ObjectNode> arguments = Map.of(
                 "colo-grow",
                 Json.object().put("size", 0),
@@ -93,7 +92,7 @@ final class QmpReplies {
         for (Command<?> command : new PairCommands(() -> node).commands()) {
             String name = command.name();
             JsonNode reply = command.execute(arguments.getOrDefault(name, Json.object()));
-            replies.descriptions.put(name, ReplyTable.describe(reply, records.getOrDefault(name, List.of())));
+            replies.descriptions.put(name, ReplyText.describe(reply, records.getOrDefault(name, List.of())));
         }
         return replies.descriptions;
     }
@@ -115,31 +114,29 @@ final class QmpReplies {
                 (names, reply) -> Stream.of(names.split(" ", -1)).forEach(name -> replies.put(name, reply));
         add.accept(
                 "cluster-drive-add cluster-drive-remove cluster-drive-set",
-                ReplyTable.describe(
+                ReplyText.describe(
                         RecordJson.tree(new DriveRecord("pool", "a", "/srv", "ssd", false)),
                         List.of(DriveRecord.class)));
         add.accept("cluster-drain cluster-resume cluster-remove cluster-set volume-end-import volume-delete", "");
         add.accept(
                 "volume-status volume-create volume-adopt volume-resize volume-set volume-move volume-recover",
-                ReplyTable.describe(sample(VolumeStatus.class), List.of(VolumeStatus.class)));
+                ReplyText.describe(sample(VolumeStatus.class), List.of(VolumeStatus.class)));
         add.accept(
                 "guest-start guest-stop guest-migrate guest-set",
-                ReplyTable.describe(sample(GuestStatus.class), List.of(GuestStatus.class)));
+                ReplyText.describe(sample(GuestStatus.class), List.of(GuestStatus.class)));
         add.accept(
                 "cluster-etcd-members cluster-add-etcd",
-                ReplyTable.describe(Json.array().add(sample(EtcdMember.class)), List.of(EtcdMember.class)));
+                ReplyText.describe(Json.array().add(sample(EtcdMember.class)), List.of(EtcdMember.class)));
         replies.put(
                 "cluster-status",
-                ReplyTable.describe(
+                ReplyText.describe(
                                 sample(ClusterStatus.class).without(List.of("volumes", "guests", "schedules")),
                                 List.of(ClusterStatus.class))
-                        + "| `volumes` | [object] | Each as the reply of [`volume-adopt`](#volume-adopt). |\n"
-                        + "| `schedules` | [object] | Each as an element of the reply of [`schedule-list`](#schedule-list). |\n"
-                        + "| `guests` | [object] | Each as the reply of [`guest-migrate`](#guest-migrate). |\n");
+                        + "- `volumes`, `guests`, `schedules` ([object]): Each as in the reply of [`volume-status`](#volume-status), [`guest-start`](#guest-start) or [`schedule-list`](#schedule-list).\n");
         replies.put(
                 "cluster-recover",
-                ReplyTable.describe(sample(ClusterCalls.Recovery.class), List.of(ClusterCalls.Recovery.class)));
-        replies.put("query-io-history", ReplyTable.describe(sample(IoHistory.class), List.of(IoHistory.class)));
+                ReplyText.describe(sample(ClusterCalls.Recovery.class), List.of(ClusterCalls.Recovery.class)));
+        replies.put("query-io-history", ReplyText.describe(sample(IoHistory.class), List.of(IoHistory.class)));
         replies.put(
                 "query-cluster-usage",
                 "Reply: an object with the reply of [`query-volume-usage`](#query-volume-usage) for each volume.\n");
@@ -149,17 +146,17 @@ final class QmpReplies {
                 "Reply: a list of `device` (str), the volume's name, and `stats` (object), as in QEMU.\n");
         replies.put(
                 "cluster-events",
-                ReplyTable.describe(sample(EventList.class), List.of(EventList.class, ClusterEvent.class)));
+                ReplyText.describe(sample(EventList.class), List.of(EventList.class, ClusterEvent.class)));
         add.accept(
                 "cluster-rotate-key x-rotate-key-step",
-                ReplyTable.describe(sample(RotationProgress.class), List.of(RotationProgress.class)));
+                ReplyText.describe(sample(RotationProgress.class), List.of(RotationProgress.class)));
         replies.put("cluster-client-list", "Reply: a list of names (str).\n");
-        replies.put("volume-copies", ReplyTable.describe(sample(VolumeCopies.class), List.of(VolumeCopies.class)));
+        replies.put("volume-copies", ReplyText.describe(sample(VolumeCopies.class), List.of(VolumeCopies.class)));
         replies.put(
                 "volume-use-reserve",
                 "Reply: `roomBytes` (how much the volume may take, by the host of each full pool), and `warnings` ([str]).\n");
-        replies.put("guest-add", "Reply: as for [`guest-migrate`](#guest-migrate), and `warnings` ([str]).\n");
-        replies.put("guest-create", "Reply: as for [`guest-migrate`](#guest-migrate).\n");
+        replies.put("guest-add", "Reply: as for [`guest-start`](#guest-start), and `warnings` ([str]).\n");
+        replies.put("guest-create", "Reply: as for [`guest-start`](#guest-start).\n");
         replies.put(
                 "guest-describe",
                 "Reply: `name`, `uuid`, `xml` and `host` (str), `volumes` and `localDisks` ([str]), `stopped` (bool) and `restartAfterSeconds` (int).\n");
@@ -173,14 +170,14 @@ final class QmpReplies {
         add.accept("snapshot-pin snapshot-unpin snapshot-recover", "");
         add.accept(
                 "snapshot-limit",
-                ReplyTable.describe(
+                ReplyText.describe(
                         sample(SnapshotCalls.Usage.class), List.of(SnapshotCalls.Usage.class, SnapshotLimits.class)));
         add.accept(
                 "snapshot-create snapshot-list",
-                ReplyTable.describe(Json.array().add(sample(SnapshotStatus.class)), List.of(SnapshotStatus.class)));
+                ReplyText.describe(Json.array().add(sample(SnapshotStatus.class)), List.of(SnapshotStatus.class)));
         replies.put(
                 "schedule-list",
-                ReplyTable.describe(Json.array().add(sample(ScheduleStatus.class)), List.of(ScheduleStatus.class)));
+                ReplyText.describe(Json.array().add(sample(ScheduleStatus.class)), List.of(ScheduleStatus.class)));
         add.accept(
                 "snapshot-schedule backup-schedule",
                 "Reply: as an element of the reply of [`schedule-list`](#schedule-list).\n");
@@ -202,7 +199,7 @@ final class QmpReplies {
     }
 
     private static ObjectNode sample(Class<? extends Record> type) {
-        return RecordJson.tree((Record) ReplyTable.sample(type));
+        return RecordJson.tree((Record) ReplyText.sample(type));
     }
 
     /// Takes the machine `vm1`, whose agent has the volume `V1`, through a recovery test, a failover and a failback.
@@ -239,10 +236,10 @@ final class QmpReplies {
 
     private void run(QmpServer monitor, String command, ObjectNode arguments, Class<?>... records)
             throws IOException, InterruptedException {
-        descriptions.put(command, ReplyTable.describe(monitor.execute(command, arguments), List.of(records)));
+        descriptions.put(command, ReplyText.describe(monitor.execute(command, arguments), List.of(records)));
     }
 
     private void add(String command, Class<? extends Record> reply) {
-        descriptions.put(command, ReplyTable.describe(Json.of((Record) ReplyTable.sample(reply)), List.of(reply)));
+        descriptions.put(command, ReplyText.describe(Json.of((Record) ReplyText.sample(reply)), List.of(reply)));
     }
 }

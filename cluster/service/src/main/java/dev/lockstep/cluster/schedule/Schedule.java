@@ -22,7 +22,7 @@ import java.util.function.Function;
 ///
 /// Runs are due at the times of a [Cadence], so they do not drift. The first is due at once.
 ///
-/// @param kind selects the [Scheduler.Job], such as `snapshot` or `backup`
+/// @param kind selects the job, such as `snapshot` or `backup`
 /// @param settings what only that job reads. They are shown to users, and must not contain secrets
 public record Schedule(String kind, Target target, long intervalSeconds, Keep keep, Map<String, String> settings) {
     // The kinds.

@@ -9,7 +9,7 @@ import org.jspecify.annotations.Nullable;
 
 /// What a schedule applies to.
 ///
-/// @param name the name of the volume or guest; empty for [#ALL]
+/// @param name the name of the volume or guest; empty if the target is all of them
 public record Target(Type type, String name) {
     /// Each guest, and each writable volume without a guest, unless it has a schedule of its own. It includes later
     /// ones.

@@ -24,33 +24,16 @@ import tools.jackson.databind.JsonNode;
 
 /// Describes a QMP reply in Markdown. Names and types come from an actual reply, and meanings from the `@param` tags
 /// of the records that it was made from.
-final class ReplyTable {
-    private record Row(String name, String type, String meaning) {}
-
-    private final List<Row> rows = new ArrayList<>();
-
-    private ReplyTable() {}
+final class ReplyText {
+    private ReplyText() {}
 
     /// Returns the description, or an empty string for the reply `{}`.
     ///
     /// @param records the records whose components are members of the reply's objects
     static String describe(JsonNode reply, List<Class<?>> records) {
         JsonNode object = reply.isArray() ? reply.required(0) : reply;
-        ReplyTable table = new ReplyTable();
-        table.addMembers("", object, records);
-        if (table.rows.isEmpty()) {
-            return "";
-        }
-        String title = reply.isArray() ? "reply: a list of" : "reply";
-        if (table.rows.stream().allMatch(row -> row.meaning.isEmpty())) {
-            List<String> members = table.rows.stream()
-                    .map(row -> "`%s` (%s)".formatted(row.name, row.type))
-                    .toList();
-            return "Reply: %s%s.\n".formatted(reply.isArray() ? "a list of " : "", String.join(", ", members));
-        }
-        StringBuilder text = new StringBuilder("| %s | type | |\n|---|---|---|\n".formatted(title));
-        table.rows.forEach(row -> text.append("| `%s` | %s | %s |\n".formatted(row.name, row.type, row.meaning)));
-        return text.toString();
+        List<Field> fields = members(object, records);
+        return fields.isEmpty() ? "" : Field.describe(reply.isArray() ? "Reply: a list of" : "Reply:", fields);
     }
 
     /// Returns a value of the type in which nothing is null and every list has one element.
@@ -93,7 +76,8 @@ final class ReplyTable {
         }
     }
 
-    private void addMembers(String prefix, JsonNode object, List<Class<?>> records) {
+    private static List<Field> members(JsonNode object, List<Class<?>> records) {
+        List<Field> fields = new ArrayList<>();
         for (Map.Entry<String, JsonNode> member : object.properties()) {
             Optional<RecordComponent> component = component(member.getKey(), records);
             JsonNode value = member.getValue();
@@ -106,16 +90,17 @@ final class ReplyTable {
             boolean nullable = component
                     .filter(it -> it.getAnnotatedType().isAnnotationPresent(Nullable.class))
                     .isPresent();
-            String name = prefix + member.getKey();
-            rows.add(new Row(
-                    name,
+            fields.add(new Field(
+                    member.getKey(),
                     type(value) + (nullable ? " or null" : ""),
-                    component.map(ReplyTable::meaning).orElse("")));
-            addMembers(
-                    name + (value.isArray() ? ".N." : "."),
-                    value.isArray() ? value.required(0) : value,
-                    component.stream().<Class<?>>map(ReplyTable::elementType).toList());
+                    component.map(ReplyText::meaning).orElse(""),
+                    members(
+                            value.isArray() ? value.required(0) : value,
+                            component.stream()
+                                    .<Class<?>>map(ReplyText::elementType)
+                                    .toList())));
         }
+        return fields;
     }
 
     /// Finds the component of a member. `waiting-bytes` matches `waitingBytes`, and `behind-ms` matches
@@ -152,7 +137,7 @@ final class ReplyTable {
         String source = source(record.getNestHost());
         String comment = source.substring(0, source.indexOf("record " + record.getSimpleName() + "("));
         comment = comment.substring(comment.lastIndexOf("\n\n"));
-        Matcher tag = Pattern.compile("@param " + component.getName() + " (.*(\n */// {2,}.*)*)")
+        Matcher tag = Pattern.compile("@param " + component.getName() + " (.*(\n */// +[^@ ].*)*)")
                 .matcher(comment);
         if (!tag.find()) {
             return "";
