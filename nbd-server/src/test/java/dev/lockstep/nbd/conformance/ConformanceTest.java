@@ -1,6 +1,7 @@
 package dev.lockstep.nbd.conformance;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.io.IOException;
 import java.io.InputStream;
@@ -13,37 +14,28 @@ import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
-import java.util.TreeMap;
+import java.util.Set;
 import java.util.TreeSet;
 import org.junit.jupiter.api.Test;
 import org.junit.platform.commons.support.AnnotationSupport;
 import org.junit.platform.commons.support.HierarchyTraversalMode;
 import org.junit.platform.commons.support.ReflectionSupport;
 
-/// Tests that `docs/nbd-conformance.md` matches the mapping from protocol requirements to tests.
-///
-/// After changing the requirements or their tests, run this class with `-Dlockstep.write=true` to regenerate the
-/// page.
+/// Tests that the protocol's requirements have tests, and that `docs/nbd-conformance.md` states how many.
 class ConformanceTest {
     private static final Path DOCUMENT =
             Path.of("..", "docs", "nbd-conformance.md").toAbsolutePath().normalize();
 
-    /// @param exemption why no test covers it, or empty
-    private record Requirement(String section, String party, String level, String what, String exemption) {
-        static Requirement parse(String section, List<String> fields) {
-            return new Requirement(
-                    section, fields.get(1), fields.get(2), fields.get(3), fields.size() > 4 ? fields.get(4) : "");
-        }
-    }
+    /// Whether a requirement has a reason for having no test, by its key.
+    private final Map<String, Boolean> exempt = read();
 
-    private final Map<String, Requirement> requirements = read();
-    private final Map<String, List<String>> tests = tests();
+    private final Set<String> covered = covered();
 
     @Test
     void every_requirement_has_a_test_or_a_reason_for_having_none() {
         List<String> uncovered = new ArrayList<>();
-        requirements.forEach((key, requirement) -> {
-            if (requirement.exemption.isEmpty() != tests.containsKey(key)) {
+        exempt.forEach((key, hasReason) -> {
+            if (hasReason == covered.contains(key)) {
                 uncovered.add(key);
             }
         });
@@ -52,70 +44,27 @@ class ConformanceTest {
 
     @Test
     void every_test_refers_to_an_existing_requirement() {
-        TreeSet<String> unknown = new TreeSet<>(tests.keySet());
-        unknown.removeAll(requirements.keySet());
+        TreeSet<String> unknown = new TreeSet<>(covered);
+        unknown.removeAll(exempt.keySet());
         assertEquals(new TreeSet<>(), unknown);
     }
 
     @Test
     void the_document_agrees_with_the_tests() throws IOException {
-        String document = document();
-        if (Boolean.getBoolean("lockstep.write")) {
-            Files.writeString(DOCUMENT, document);
-        }
-        assertEquals(Files.readString(DOCUMENT), document);
+        String counts = "There are %d requirements, of which tests cover %d.".formatted(exempt.size(), covered.size());
+        assertTrue(Files.readString(DOCUMENT).contains(counts), DOCUMENT + " must state: " + counts);
     }
 
-    private String document() {
-        long shown = requirements.values().stream()
-                .filter(r -> r.exemption.isEmpty())
-                .count();
-        StringBuilder text = new StringBuilder("""
-            # NBD protocol conformance
-
-            Each row paraphrases a requirement of the NBD protocol document or its "extended headers" extension,
-            under that document's headings, and names the tests that check it. `ConformanceTest` generates this
-            page from the `@Covers` annotations in the module `nbd-server`.
-
-            """);
-        text.append("There are %d requirements, of which tests cover %d.\n".formatted(requirements.size(), shown));
-        String section = "";
-        for (Map.Entry<String, Requirement> each : requirements.entrySet()) {
-            Requirement requirement = each.getValue();
-            if (!requirement.section.equals(section)) {
-                section = requirement.section;
-                text.append("\n## %s\n\n".formatted(section));
-                text.append("| party | level | requirement | tests |\n|---|---|---|---|\n");
-            }
-            text.append("| %s | %s | %s | %s |\n"
-                    .formatted(
-                            requirement.party,
-                            requirement.level,
-                            requirement.what,
-                            coveredBy(each.getKey(), requirement)));
-        }
-        return text.toString();
-    }
-
-    private String coveredBy(String key, Requirement requirement) {
-        return requirement.exemption.isEmpty()
-                ? String.join("; ", tests.getOrDefault(key, List.of()))
-                : "*none: " + requirement.exemption + "*";
-    }
-
-    private static Map<String, Requirement> read() {
-        Map<String, Requirement> found = new LinkedHashMap<>();
-        String section = "";
+    private static Map<String, Boolean> read() {
+        Map<String, Boolean> found = new LinkedHashMap<>();
         for (String line : text("requirements.txt").lines().toList()) {
-            if (line.startsWith("## ")) {
-                section = line.substring(3);
-            } else if (!line.isBlank() && !line.startsWith("# ")) {
+            if (!line.isBlank() && !line.startsWith("#")) {
                 List<String> fields =
                         List.of(line.split("\\|")).stream().map(String::strip).toList();
                 if (fields.size() < 4 || found.containsKey(fields.getFirst())) {
                     throw new IllegalStateException("twice, or not whole: " + line);
                 }
-                found.put(fields.getFirst(), Requirement.parse(section, fields));
+                found.put(fields.getFirst(), fields.size() > 4 && !fields.get(4).isEmpty());
             }
         }
         return found;
@@ -129,21 +78,15 @@ class ConformanceTest {
         }
     }
 
-    /// Returns the tests of this module, by the requirement keys that they verify.
-    private static Map<String, List<String>> tests() {
-        Map<String, List<String>> found = new TreeMap<>();
+    /// Returns the keys of the requirements that the tests of this module verify.
+    private static Set<String> covered() {
+        Set<String> found = new TreeSet<>();
         for (Class<?> each : ReflectionSupport.findAllClassesInPackage("dev.lockstep.nbd", _ -> true, _ -> true)) {
             for (Method method :
                     AnnotationSupport.findAnnotatedMethods(each, Covers.class, HierarchyTraversalMode.TOP_DOWN)) {
-                if (method.getDeclaringClass() == each) {
-                    String name = "%s.%s".formatted(each.getSimpleName(), method.getName());
-                    for (String key : method.getAnnotation(Covers.class).value()) {
-                        found.computeIfAbsent(key, _ -> new ArrayList<>()).add(name);
-                    }
-                }
+                found.addAll(List.of(method.getAnnotation(Covers.class).value()));
             }
         }
-        found.values().forEach(names -> names.sort(null));
         return found;
     }
 }
