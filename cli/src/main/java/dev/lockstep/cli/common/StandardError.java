@@ -3,6 +3,7 @@ package dev.lockstep.cli.common;
 import dev.lockstep.block.text.ControlCharacters;
 import java.io.FileDescriptor;
 import java.io.FileOutputStream;
+import java.io.OutputStream;
 import java.io.PrintStream;
 import java.nio.charset.StandardCharsets;
 import java.util.Arrays;
@@ -10,9 +11,42 @@ import org.jspecify.annotations.Nullable;
 
 /// The program's `System.err`. It escapes the control characters in a line of `println` and in the arguments of
 /// `printf`, so that no name starts a line of its own. `print` writes its text unchanged. Thread-safe.
+///
+/// A text that begins with a carriage return and does not end its line is a progress display. Other lines, such as
+/// those of the log, appear above it until `println()` ends it.
 public final class StandardError extends PrintStream {
+    /// The progress display in the current line, with its carriage return; empty if there is none. Guarded by `this`.
+    private String progress = "";
+
     public StandardError() {
-        super(new FileOutputStream(FileDescriptor.err), true, StandardCharsets.UTF_8);
+        this(new FileOutputStream(FileDescriptor.err));
+    }
+
+    StandardError(OutputStream target) {
+        super(target, true, StandardCharsets.UTF_8);
+    }
+
+    @Override
+    public void print(@Nullable String value) {
+        String text = String.valueOf(value);
+        synchronized (this) {
+            if (progress.isEmpty() || text.startsWith("\r")) {
+                progress = text.startsWith("\r") && !text.endsWith("\n") ? text : "";
+                super.print(text);
+            } else {
+                String erasure = "\r" + " ".repeat(progress.length() - 1) + "\r";
+                progress = text.endsWith("\n") ? progress : "";
+                super.print(erasure + text + progress);
+            }
+        }
+    }
+
+    @Override
+    public void println() {
+        synchronized (this) {
+            progress = "";
+            super.println();
+        }
     }
 
     @Override
