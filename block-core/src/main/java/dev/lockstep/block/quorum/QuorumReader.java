@@ -101,14 +101,18 @@ final class QuorumReader {
     /// @param plain see [Ledger#plainVoters]
     /// @param expected the checksums of the range, or null
     private List<Voter> singleSources(List<Voter> plain, int @Nullable [] expected, long offset, int length) {
-        if (pattern == ReadPattern.FIFO || !io.isRedundant()) {
-            boolean isKnown =
-                    expected != null || !io.isRedundant() || !ledger.checks.needsComparison(offset, offset + length);
-            return isKnown ? plain : List.of();
+        if (!io.isRedundant()) {
+            return plain;
+        } else if (!io.isReadQuorum(Voter::isInTouch)) {
+            // A server that has lost its majority may have been succeeded, and would return old data.
+            return List.of();
         }
-        // A server that has lost its majority may have been succeeded, and would return old data.
-        boolean isEnough = pattern == ReadPattern.CHECKED && expected != null && io.isReadQuorum(Voter::isInTouch);
-        return isEnough ? ReadOrder.of(plain) : List.of();
+        return switch (pattern) {
+            case FIFO ->
+                expected != null || !ledger.checks.needsComparison(offset, offset + length) ? plain : List.of();
+            case CHECKED -> expected != null ? ReadOrder.of(plain) : List.of();
+            case QUORUM -> List.of();
+        };
     }
 
     /// Returns the children whose agreement suffices for a read; none if it needs a [Comparison] of all.
@@ -266,7 +270,7 @@ final class QuorumReader {
     private void readByVote(long offset, ByteBuffer target, List<Voter> plain) throws BlockException {
         int length = target.limit();
         List<Voter> asked = plain.isEmpty() ? ledger.voters() : plain;
-        int needed = io.settings.readThreshold();
+        int needed = io.readThreshold();
         ledger.checks.confirmSoon(offset, offset + length);
         try (Readings readings = Readings.read(io, asked, needed, offset, length)) {
             ByteBuffer data = readings.unanimous(plain, length);
@@ -300,19 +304,19 @@ final class QuorumReader {
         List<Voter> plain = ledger.plainVoters(offset, offset + length).stream()
                 .filter(Voter::isMember)
                 .toList();
-        if (plain.size() < io.settings.readThreshold() && length > Repairer.STEP_BYTES) {
+        int needed = io.readThreshold();
+        if (plain.size() < needed && length > Repairer.STEP_BYTES) {
             return extents(offset, Math.max(Repairer.STEP_BYTES, Long.highestOneBit(length - 1)));
         }
         if (!io.isRedundant() && !plain.isEmpty()) {
             return plain.getFirst().gate().extents(offset, length);
         }
-        List<List<Extent>> votes =
-                io.extents(plain, io.settings.readThreshold(), offset, length, ExtentLimit.isFirstOnly()).stream()
-                        .flatMap(Stream::ofNullable)
-                        .limit(io.settings.votes() || io.checksums.isEnabled() ? plain.size() : 1)
-                        .toList();
+        List<List<Extent>> votes = io.extents(plain, needed, offset, length, ExtentLimit.isFirstOnly()).stream()
+                .flatMap(Stream::ofNullable)
+                .limit(io.settings.votes() || io.checksums.isEnabled() ? plain.size() : needed)
+                .toList();
         // A client does not read a hole, so too few votes must not establish one.
-        if (votes.size() < io.settings.readThreshold()) {
+        if (votes.size() < needed) {
             return List.of(Extent.of(offset, length, Extent.Kind.DATA));
         }
         List<Extent> agreed = votes.stream().reduce(ExtentMaps::agree).orElseThrow();

@@ -584,6 +584,38 @@ class MemberStateTest extends AdmissionFixture {
         }
     }
 
+    @ParameterizedTest
+    @CsvSource({"FILE", "SERVED"})
+    void a_former_server_with_fifo_reads_no_old_data_from_the_child_that_it_has_kept(Kind kept) throws IOException {
+        startAndWrite(QuorumOptions.fifo(2), kept, SERVED, SERVED);
+        finishUpkeep();
+        try (QuorumDevice former = quorum) {
+            quorum = null;
+            host = "bravo";
+            children.set(0, child(kept, "lost"));
+            children.getFirst().drive.set(Fault.DEAD);
+            start(QuorumOptions.fifo(2));
+            write(0, 2);
+            children.subList(1, 3).forEach(it -> it.isCutOff = true);
+
+            for (int round = 0; round < 2; round++) {
+                assertThrows(BlockException.class, () -> former.read(0, ByteBuffer.allocate(512)));
+                assertFalse(former.readNow(0, ByteBuffer.allocate(512)));
+                boolean _ = former.upkeep.round(true);
+            }
+        }
+    }
+
+    @Test
+    void fifo_reads_from_the_last_child_if_no_server_can_take_the_others_over() throws IOException {
+        startAndWrite(QuorumOptions.fifo(2), FILE, EXPORT, EXPORT);
+        finishUpkeep();
+        children.subList(1, 3).forEach(it -> it.isCutOff = true);
+        assertThrows(BlockException.class, () -> write(FAR, 2));
+
+        assertEquals(1, read(0));
+    }
+
     @Test
     void a_majority_continues_after_an_absent_child_was_opened_on_its_own() throws IOException {
         startAndWrite(REPAIR, SERVED, SERVED, SERVED);

@@ -254,6 +254,11 @@ final class SimulatedChild implements ChildSource, Abortable {
     }
 
     @Override
+    public @Nullable BlockException disconnection() {
+        return isCutOff ? new BlockException(BlockException.Kind.GONE, "the connection is lost") : null;
+    }
+
+    @Override
     public long reconnections() {
         return reconnections.get();
     }

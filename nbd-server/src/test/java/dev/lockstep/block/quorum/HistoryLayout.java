@@ -98,9 +98,9 @@ record HistoryLayout(
         return count(EXPORT) == kinds.size() - (canLeaveFile ? 1 : 0);
     }
 
-    /// Whether a takeover leaves the old server below its threshold, and it needs that to read.
+    /// Whether a takeover leaves the old server below its threshold.
     boolean fencesOldServer() {
-        return count(FILE) == 0 || (isMajority() && pattern != ReadPattern.FIFO);
+        return count(FILE) == 0 || isMajority();
     }
 
     boolean isMajority() {

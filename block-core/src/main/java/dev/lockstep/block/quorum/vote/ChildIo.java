@@ -108,7 +108,15 @@ public final class ChildIo {
         for (Voter child : ledger.all()) {
             count += child.isMember() && (child.isWriteOnly() || responds.test(child)) ? 1 : 0;
         }
-        return count >= settings.readThreshold();
+        return count >= readThreshold();
+    }
+
+    /// Returns how many children must respond for a read. Without votes that is one, as in QEMU, unless another server
+    /// can take an export's state over: the children that are left may then have old data.
+    public int readThreshold() {
+        boolean needsThreshold = settings.votes()
+                || ledger.voters().stream().anyMatch(it -> it.copy != null && it.source.file() == null);
+        return needsThreshold ? settings.threshold() : 1;
     }
 
     /// Whether some children have enough members for a write.

@@ -25,9 +25,4 @@ public record Settings(
     public boolean isMajorityOf(int children) {
         return threshold() > children / 2;
     }
-
-    /// Returns how many children must respond for a read.
-    public int readThreshold() {
-        return votes ? threshold() : 1;
-    }
 }
