@@ -15,8 +15,10 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
+import java.util.concurrent.TimeUnit;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.io.TempDir;
 
 /// Runs the unpacked Debian package with nothing but the base system on the path.
@@ -28,7 +30,9 @@ class PackageIT {
     @TempDir
     private Path directory;
 
+    /// The limit includes the build of the package, which runs at a low priority.
     @Test
+    @Timeout(value = 30, unit = TimeUnit.MINUTES)
     void the_package_is_self_contained() throws Exception {
         Hosts.buildPackage();
         try (Stream<Path> made = Files.list(Lockstep.ROOT.resolve("dist"))) {
