@@ -303,6 +303,46 @@ class ChecksumTest extends AdmissionFixture {
         assertAllHave(MIDDLE + BYTES, 2);
     }
 
+    @ParameterizedTest
+    @ValueSource(ints = {MIDDLE, MIDDLE + BYTES})
+    void a_file_does_not_overwrite_the_write_of_another_host_while_its_second_witness_is_away(int offset)
+            throws IOException {
+        startAndWrite(TWO, FILE, EXPORT, EXPORT);
+        write(FAR - BYTES, 1);
+        stop();
+        children.getFirst().drive.set(Fault.DEAD);
+        host = "bravo";
+        start(TWO);
+        quorum.write(offset + 8192, data(2).limit(4096), WriteFlag.DURABLE);
+        stop();
+        children.getFirst().drive.set(Fault.NONE);
+        host = "alpha";
+        start(TWO);
+        children.getLast().isCutOff = true;
+
+        assertThrows(BlockException.class, () -> read(offset + 8192));
+        children.getLast().isCutOff = false;
+        finishUpkeep();
+        assertEquals(2, read(offset + 8192));
+    }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void rot_in_a_block_of_zeroes_is_repaired_after_a_crash_beside_a_majority_without_a_state(boolean restarts)
+            throws IOException {
+        startAndWrite(TWO, FILE, EXPORT, EXPORT);
+        start(TWO);
+        rot(2, MIDDLE + BYTES);
+        kill();
+        start(TWO);
+        if (restarts) {
+            assertEquals(1, read(MIDDLE));
+            start(TWO);
+        }
+
+        assertAllHave(MIDDLE + BYTES, 0);
+    }
+
     @Test
     void the_backfill_returns_to_a_range_that_became_unchecked_behind_it() throws IOException {
         startAndWrite(TWO, FILE, EXPORT, EXPORT);

@@ -36,6 +36,9 @@ public final class ChecksumLedger {
     /// The checksums are probably right, so a region is compared only once a client reads it. It is not stored.
     private final RangeSet unconfirmed = new RangeSet();
 
+    /// The part of `unconfirmed` in which a client has read.
+    private final RangeSet toConfirm = new RangeSet();
+
     /// The value of [Ledger#changes] that must be stored before a mark of the write-intent bitmap is cleared.
     private volatile long neededChanges;
 
@@ -102,7 +105,21 @@ public final class ChecksumLedger {
 
     /// Returns the ranges that await a comparison.
     public RangeSet unchecked() {
-        return ledger.query(() -> unchecked.within(0, ledger.size()));
+        return ledger.query(() -> {
+            RangeSet pending = unchecked.within(0, ledger.size());
+            pending.addAll(toConfirm.within(0, ledger.size()));
+            return pending;
+        });
+    }
+
+    /// Whether another server may have written in a range.
+    boolean isUnconfirmed(Run bytes) {
+        return ledger.query(() -> unconfirmed.intersects(bytes.first(), bytes.end()));
+    }
+
+    /// Whether this server has computed the checksums of a range, and kept them up to date with its own writes.
+    boolean isComputed(Run bytes) {
+        return ledger.query(() -> !unchecked.intersects(bytes.first(), bytes.end()));
     }
 
     /// Has the children compared in the blocks of some ranges, and their checksums computed again.
@@ -143,6 +160,7 @@ public final class ChecksumLedger {
                 computed.limit(COMPUTED_RUNS_MAX);
                 unchecked.remove(first, end);
                 unconfirmed.remove(first, end);
+                toConfirm.remove(first, end);
                 ledger.limit(unchecked, UNCHECKED_BYTES_MAX);
             });
         }
@@ -168,9 +186,14 @@ public final class ChecksumLedger {
     public void confirmSoon(long first, long end) {
         Run regions = new Run(first / REGION_BYTES * REGION_BYTES, Math.ceilDiv(end, REGION_BYTES) * REGION_BYTES);
         boolean _ = ledger.query(() -> {
-            uncheck(unconfirmed.within(regions.first(), regions.end()));
-            return unconfirmed.remove(regions.first(), regions.end()) > 0;
+            toConfirm.addAll(unconfirmed.within(regions.first(), regions.end()));
+            return true;
         });
+    }
+
+    /// Has all ranges compared that are in doubt, also after a restart, because another server seems to have run.
+    void uncheckUnconfirmed() {
+        uncheck(ledger.query(() -> unconfirmed.within(0, ledger.size())));
     }
 
     /// Records that a copy lacks the checksums of some ranges.
@@ -216,6 +239,7 @@ public final class ChecksumLedger {
     void resize(long before, long bytes) {
         unchecked.remove(bytes, Long.MAX_VALUE);
         unconfirmed.remove(bytes, Long.MAX_VALUE);
+        toConfirm.remove(bytes, Long.MAX_VALUE);
         if (isEnabled && bytes < before && bytes % Comparison.PAGE_BYTES != 0) {
             uncheck(RangeSet.of(bytes - 1, bytes));
         } else if (isEnabled && bytes > before) {

@@ -111,6 +111,7 @@ public final class ChecksumTable {
     /// of zeroes is.
     boolean breaksTie(int checksum, Run bytes) {
         return checksum != 0
+                || ledger.checks.isComputed(bytes)
                 || (validBeforeCrash.intersects(bytes.first(), bytes.end())
                         && !ledger.unsettled(bytes.first(), bytes.end()).isEmpty());
     }

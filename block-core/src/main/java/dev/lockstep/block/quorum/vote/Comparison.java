@@ -333,8 +333,8 @@ public final class Comparison {
                             run.first() + Math.max(0, own.slice(at, bytes).mismatch(data.slice(at, bytes))),
                             repairable().intersects(outvoted) && undecided.isEmpty() ? "; rewriting it" : ""));
             io.listener.onFault(voter, Operation.READ, null, offset, end - offset);
-            if (!matches.checked.intersects(outvoted)) {
-                ledger.checks.confirmSoon(0, ledger.size());
+            if (!matches.checked.intersects(outvoted) && !isProven) {
+                ledger.checks.uncheckUnconfirmed();
             }
         }
         // Where too few children have answered, the others are not suspect.

@@ -7,6 +7,7 @@ import dev.lockstep.block.RangeSet;
 import dev.lockstep.block.RangeSet.Run;
 import dev.lockstep.block.checksum.ChecksumFile;
 import java.nio.ByteBuffer;
+import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.HashMap;
 import java.util.IdentityHashMap;
@@ -38,6 +39,7 @@ final class Matches {
         checked.addAll(io.ledger.checks.checkedRanges(first, end));
         // Equal contents share a buffer, so each is checksummed once.
         var distinct = new IdentityHashMap<ByteBuffer, Content>();
+        List<Content> ofMembers = new ArrayList<>();
         for (Voter voter : io.ledger.voters()) {
             ByteBuffer data = readings.of(voter, 0, length);
             if (data != null) {
@@ -46,6 +48,9 @@ final class Matches {
                     return new Content(ChecksumFile.checksums(inner), new RangeSet());
                 });
                 matching.put(voter, content.matching);
+                if (voter.isMember()) {
+                    ofMembers.add(content);
+                }
             }
         }
         List<Content> found = List.copyOf(distinct.values());
@@ -58,7 +63,11 @@ final class Matches {
             long block = blocks.first() + index;
             Run bytes = new Run(block * BLOCK_BYTES, Math.min(end, (block + 1) * BLOCK_BYTES));
             if (!checked.intersects(bytes.first(), bytes.end())) {
-                boolean _ = io.checksums.breaksTie(stored[index], bytes) && match(found, index, stored[index], bytes);
+                boolean mayBeOld =
+                        io.ledger.checks.isUnconfirmed(bytes) && mayBeOverwritten(io, ofMembers, index, stored[index]);
+                if (!mayBeOld && io.checksums.breaksTie(stored[index], bytes)) {
+                    boolean _ = match(found, index, stored[index], bytes);
+                }
             } else if (!match(found, index, stored[index], bytes)) {
                 for (int[] page :
                         otherPages.computeIfAbsent(block / PAGE_BLOCKS, _ -> io.checksums.pageInAllCopies(block))) {
@@ -69,6 +78,13 @@ final class Matches {
                 }
             }
         }
+    }
+
+    /// Whether the members that do not show a block's checksum are enough for a write of another server.
+    private static boolean mayBeOverwritten(ChildIo io, List<Content> ofMembers, int index, int checksum) {
+        long witnesses =
+                ofMembers.stream().filter(it -> it.checksums[index] == checksum).count();
+        return io.ledger.members().size() - witnesses >= io.settings.threshold();
     }
 
     /// Notes the contents whose block has a checksum, and returns whether there are any.
