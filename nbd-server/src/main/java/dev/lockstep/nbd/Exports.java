@@ -85,6 +85,9 @@ public interface Exports {
 
         /// Returns whether the client has sent `NBD_CMD_DISC`.
         boolean hasDisconnectedCleanly();
+
+        /// Returns whether the client's stream has ended, or the socket is closed. Requests may still be in flight.
+        boolean hasHungUp();
     }
 
     /// Returns the session in which a new connection looks up exports, or null if it uses this object.

@@ -61,6 +61,9 @@ public interface DiskSession extends AutoCloseable {
     /// Waits for a lease.
     Lease awaitLease() throws BlockException;
 
+    /// Records that the front end is gone, and receives the result of no request in flight. Does not block.
+    default void hangUp() {}
+
     /// Ends the session. No request is in flight.
     @Override
     default void close() {}

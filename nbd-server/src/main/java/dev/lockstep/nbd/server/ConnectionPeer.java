@@ -8,6 +8,7 @@ import io.netty.channel.Channel;
 import io.netty.channel.epoll.EpollDomainSocketChannel;
 import io.netty.channel.epoll.EpollSocketChannel;
 import io.netty.channel.epoll.EpollTcpInfo;
+import io.netty.channel.socket.DuplexChannel;
 import java.io.IOException;
 import java.net.InetSocketAddress;
 import java.time.Duration;
@@ -84,6 +85,11 @@ final class ConnectionPeer implements Exports.Peer {
     @Override
     public boolean hasDisconnectedCleanly() {
         return hasDisconnectedCleanly;
+    }
+
+    @Override
+    public boolean hasHungUp() {
+        return !channel.isOpen() || ((DuplexChannel) channel).isInputShutdown();
     }
 
     @Override

@@ -199,7 +199,7 @@ public final class ClientServer implements Exports {
     @Override
     public Attachment attach(Export export, Runnable disconnect, Peer peer) {
         MountName mount = MountName.parse(export.name());
-        var origin = new WriterProcesses.Origin(peer::process, peer::hasDisconnectedCleanly, mount);
+        var origin = new WriterProcesses.Origin(peer::process, peer::hasDisconnectedCleanly, peer::hasHungUp, mount);
         return connect(mount == null ? export : export.withName(mount.disk()), disconnect, origin)
                 .attachment();
     }

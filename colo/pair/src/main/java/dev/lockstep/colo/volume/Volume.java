@@ -403,8 +403,10 @@ public final class Volume implements AutoCloseable {
 
     /// Waits before a held request is sent again. Returns false as soon as no guest can use its result.
     boolean awaitRetry(VolumeClient client, Duration delay) {
-        return !routeChanged.awaitUninterruptibly(
+        boolean isUseless = routeChanged.awaitUninterruptibly(
                 () -> !supervision.isActive() || closed || client.isClosed() || hasLostWrites(), delay.toNanos());
+        clients.forEach(VolumeClient::noteWait);
+        return !isUseless;
     }
 
     /// Carries out a request, on as many routes as it takes.
@@ -497,6 +499,8 @@ public final class Volume implements AutoCloseable {
         waiting.incrementAndGet();
         waitListener.run();
         boolean _ = routeChanged.awaitUninterruptibly(until, nanos);
+        // The writes of other connections may be waiting for this request's range.
+        clients.forEach(VolumeClient::noteWait);
         waiting.decrementAndGet();
     }
 

@@ -53,6 +53,9 @@ final class VolumeClient implements BlockDevice {
 
     private volatile boolean closed;
 
+    /// Whether the client had hung up when a wait of the volume ended; see [#noteWait].
+    private volatile boolean isAbandoned;
+
     /// If false, a request without a route fails with the kind `GONE`.
     volatile boolean waitsForRoute = true;
 
@@ -101,10 +104,24 @@ final class VolumeClient implements BlockDevice {
         }
     }
 
+    /// Rejects all further writes if the client has hung up, because another client may have written while the volume
+    /// held them. Without such a wait they complete, as NBD requires of the requests before a disconnect.
+    void noteWait() {
+        if (origin.hasHungUp().getAsBoolean()) {
+            isAbandoned = true;
+        }
+    }
+
     /// Returns the device for a write on a route.
     ///
-    /// @throws BlockException with the kind `DENIED` if another host has taken the volume from this connection
+    /// @throws BlockException with the kind `DENIED` if another host has taken the volume from this connection, or
+    ///     the client has abandoned the write
     BlockDevice writer(Route route) throws BlockException {
+        if (isAbandoned) {
+            throw new BlockException(
+                    Kind.DENIED,
+                    "%s: dropped a held write, because its client has disconnected".formatted(description()));
+        }
         if (!isIdentified) {
             identify();
         }
@@ -225,7 +242,7 @@ final class VolumeClient implements BlockDevice {
     }
 
     private boolean mayRunInline() {
-        return !closed && usedDisk && !unflushed.needsVerification() && !hasLostWrites();
+        return !closed && !isAbandoned && usedDisk && !unflushed.needsVerification() && !hasLostWrites();
     }
 
     @Override

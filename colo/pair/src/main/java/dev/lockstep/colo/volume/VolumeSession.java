@@ -32,6 +32,8 @@ final class VolumeSession implements DiskSession {
     /// Whether the front end has ended the session. Its socket is local, so only this node's stop can break it.
     private volatile boolean closedByFrontEnd;
 
+    private volatile boolean hasHungUp;
+
     /// Guards changes of `connection`.
     private final ReentrantLock lock = new ReentrantLock();
 
@@ -42,7 +44,7 @@ final class VolumeSession implements DiskSession {
     VolumeSession(Volume volume, ClientServer server, String disk, int processId, BooleanSupplier survivesKill)
             throws BlockException {
         origin = new WriterProcesses.Origin(
-                () -> ProcessHandle.of(processId).orElse(null), () -> closedByFrontEnd, null);
+                () -> ProcessHandle.of(processId).orElse(null), () -> closedByFrontEnd, () -> hasHungUp, null);
         this.volume = volume;
         this.server = server;
         this.disk = disk;
@@ -237,6 +239,11 @@ final class VolumeSession implements DiskSession {
         } finally {
             lock.unlock();
         }
+    }
+
+    @Override
+    public void hangUp() {
+        hasHungUp = true;
     }
 
     @Override

@@ -42,8 +42,9 @@ final class WriterProcesses {
     record Origin(
             Supplier<@Nullable ProcessHandle> process,
             BooleanSupplier hasClosedCleanly,
+            BooleanSupplier hasHungUp,
             @Nullable MountName mount) {
-        static final Origin UNKNOWN = new Origin(() -> null, () -> true, null);
+        static final Origin UNKNOWN = new Origin(() -> null, () -> true, () -> false, null);
     }
 
     /// A client process.

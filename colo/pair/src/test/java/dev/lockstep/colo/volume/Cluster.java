@@ -19,6 +19,7 @@ import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.nbd.client.RemoteOptions;
+import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.nio.charset.StandardCharsets;
@@ -35,6 +36,7 @@ import java.util.concurrent.Callable;
 import java.util.function.UnaryOperator;
 import java.util.zip.CRC32C;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.databind.JsonNode;
 
 /// Real nodes on volatile disks, and two attached hosts behind lossy links, all in this JVM. One thread uses it.
 final class Cluster implements AutoCloseable {
@@ -256,6 +258,13 @@ final class Cluster implements AutoCloseable {
 
     LossyLink link(String host) {
         return Objects.requireNonNull(links.get(host));
+    }
+
+    /// Returns the member `clients` of an attached host's status.
+    JsonNode clients(String host) throws IOException, InterruptedException {
+        return attached.get(ATTACHED.indexOf(host))
+                .execute("colo-status", Json.object())
+                .path("clients");
     }
 
     /// Connects a client that does not reconnect.

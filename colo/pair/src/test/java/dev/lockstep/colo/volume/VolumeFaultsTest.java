@@ -5,18 +5,23 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
+import dev.lockstep.block.WriteFlag;
 import dev.lockstep.colo.machine.FailoverTo;
 import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.volume.ClientHistory.Connection;
 import dev.lockstep.colo.volume.ClientHistory.Rule;
 import dev.lockstep.colo.volume.ClientHistory.Violation;
 import dev.lockstep.colo.volume.Cluster.Protocol;
+import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
+import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -146,6 +151,31 @@ class VolumeFaultsTest {
         run(Fault.SOLE_WRITE_BACK_FAILS, false);
         assertTrue(failed.contains(owner));
         assertEquals(Optional.empty(), history.violation());
+    }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void the_held_write_of_a_client_that_has_gone_does_not_overwrite_newer_data(boolean isKilled) throws Exception {
+        RemoteDevice gone = cluster.connect("c");
+        cluster.link("c").setCut(true);
+        threads.submit(() -> {
+            gone.write(0, ByteBuffer.wrap(new byte[] {1}), WriteFlag.NONE);
+            return null;
+        });
+        Cluster.until(() -> cluster.clients("c").path("waitingRequests").asInt() > 0);
+        if (isKilled) {
+            gone.abort(new BlockException(Kind.GONE, "killed"));
+        }
+        gone.close();
+
+        try (RemoteDevice newer = cluster.connect("d")) {
+            newer.write(0, ByteBuffer.wrap(new byte[] {2}), WriteFlag.DURABLE);
+            cluster.link("c").setCut(false);
+            Cluster.until(() -> cluster.clients("c").path("connections").asInt() == 0);
+
+            assertEquals(2, DiskModel.read(newer, 0, 1)[0]);
+            newer.write(0, ByteBuffer.wrap(new byte[] {3}), WriteFlag.DURABLE);
+        }
     }
 
     @Test
