@@ -9,24 +9,15 @@ public final class Attempts<X extends Exception> {
     private final Class<X> type;
     private @Nullable Exception first;
 
-    /// An action that may fail.
-    ///
-    /// @param <X> the checked exception that it throws
-    @FunctionalInterface
-    public interface Attempt<X extends Exception> {
-        /// Runs the action.
-        void make() throws X;
-    }
-
     /// Creates an instance with no failure recorded.
     public Attempts(Class<X> type) {
         this.type = type;
     }
 
     /// Runs an action and records its failure for [#finish].
-    public void make(Attempt<X> attempt) {
+    public void make(IoAction<X> attempt) {
         try {
-            attempt.make();
+            attempt.run();
         } catch (Exception e) {
             if (first == null) {
                 first = e;

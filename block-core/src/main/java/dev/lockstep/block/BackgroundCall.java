@@ -54,7 +54,8 @@ public class BackgroundCall<T extends @Nullable Object> implements Runnable {
 
     /// Runs an action for each item, waits for all, and throws the first failure. The actions run in order until one
     /// takes a tenth of its time-out. The others then start at once, so that their time-outs do not add up.
-    public static <I> void runEach(List<I> items, Duration timeout, IoConsumer<I> action) throws BlockException {
+    public static <I> void runEach(List<I> items, Duration timeout, IoConsumer<I, BlockException> action)
+            throws BlockException {
         List<BackgroundCall<Boolean>> calls = new ArrayList<>();
         boolean isSlow = false;
         for (I item : items) {

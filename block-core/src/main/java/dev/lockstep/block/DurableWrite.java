@@ -16,19 +16,13 @@ public final class DurableWrite {
     /// Whether the write is already durable.
     private boolean isLogged;
 
-    /// The write and its flush.
-    @FunctionalInterface
-    public interface Steps {
-        void run() throws BlockException;
-    }
-
     private DurableWrite(long offset, long length) {
         this.offset = offset;
         this.length = length;
     }
 
     /// Runs the write of a range of bytes, and its flush.
-    public static void run(long offset, long length, Steps writeAndFlush) throws BlockException {
+    public static void run(long offset, long length, IoAction<BlockException> writeAndFlush) throws BlockException {
         boolean _ = ScopedValue.where(CURRENT, new DurableWrite(offset, length)).call(() -> {
             writeAndFlush.run();
             return true;

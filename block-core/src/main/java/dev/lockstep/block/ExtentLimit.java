@@ -14,15 +14,8 @@ public final class ExtentLimit {
 
     private ExtentLimit() {}
 
-    /// Code that queries extents.
-    @FunctionalInterface
-    public interface Query<T> {
-        /// Runs the query.
-        T run() throws BlockException;
-    }
-
     /// Runs a query, with the limit if `firstOnly` is set.
-    public static <T> T run(boolean firstOnly, Query<T> query) throws BlockException {
+    public static <T> T run(boolean firstOnly, IoCall<T, BlockException> query) throws BlockException {
         return ScopedValue.where(FIRST_ONLY, firstOnly).call(query::run);
     }
 

@@ -2,6 +2,6 @@ package dev.lockstep.block;
 
 /// Work on one item, which may block and fail.
 @FunctionalInterface
-public interface IoConsumer<T> {
-    void run(T item) throws BlockException;
+public interface IoConsumer<T, X extends Exception> {
+    void run(T item) throws X;
 }

@@ -12,10 +12,10 @@ public final class TableFlushes {
     private TableFlushes() {}
 
     /// Runs such a flush.
-    public static void run(Attempts.Attempt<BlockException> flush) throws BlockException {
+    public static void run(IoAction<BlockException> flush) throws BlockException {
         RUNNING.incrementAndGet();
         try {
-            flush.make();
+            flush.run();
         } finally {
             RUNNING.decrementAndGet();
         }

@@ -2,6 +2,7 @@ package dev.lockstep.io;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.IoAction;
 import dev.lockstep.block.graph.Gate;
 import java.io.IOException;
 import java.io.PrintStream;
@@ -23,11 +24,6 @@ public final class Session implements AutoCloseable {
     private static final Logger LOG = LoggerFactory.getLogger(Session.class);
 
     private static final Set<String> WRITING = Set.of("aio_write", "discard", "truncate", "write", "writev");
-
-    /// A request that may fail.
-    interface Request {
-        void run() throws BlockException;
-    }
 
     private final Map<String, Verb> verbs = new TreeMap<>();
     private final Map<String, Verb> byAnyName = new LinkedHashMap<>();
@@ -159,7 +155,7 @@ public final class Session implements AutoCloseable {
     /// Runs a request and returns its duration.
     ///
     /// @param label names the operation in the error message
-    long timed(String label, Request request) throws CommandFailure {
+    long timed(String label, IoAction<BlockException> request) throws CommandFailure {
         long begin = System.nanoTime();
         try {
             request.run();
@@ -176,7 +172,7 @@ public final class Session implements AutoCloseable {
     }
 
     /// Starts an asynchronous request. Its failure is printed but does not fail the command.
-    void asynchronously(String label, Request request) {
+    void asynchronously(String label, IoAction<BlockException> request) {
         asynchronously.removeIf(thread -> !thread.isAlive());
         asynchronously.add(Thread.ofVirtual().start(() -> {
             try {

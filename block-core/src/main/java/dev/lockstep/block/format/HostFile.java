@@ -2,7 +2,6 @@ package dev.lockstep.block.format;
 
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
-import dev.lockstep.block.Attempts;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
@@ -10,6 +9,7 @@ import dev.lockstep.block.BufferPool;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.HeapSpace;
+import dev.lockstep.block.IoAction;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.graph.Gate;
@@ -230,11 +230,11 @@ public final class HostFile {
         }
     }
 
-    private void modify(Attempts.Attempt<BlockException> call) throws BlockException {
+    private void modify(IoAction<BlockException> call) throws BlockException {
         long began = Instant.now().toEpochMilli();
         log.beginWrite();
         try {
-            call.make();
+            call.run();
         } finally {
             log.endWrite(began);
         }

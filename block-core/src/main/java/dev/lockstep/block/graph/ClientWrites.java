@@ -3,6 +3,7 @@ package dev.lockstep.block.graph;
 import dev.lockstep.block.Attempts;
 import dev.lockstep.block.BackgroundCall;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.IoAction;
 import java.io.Flushable;
 import java.time.Duration;
 import java.util.Collection;
@@ -28,11 +29,8 @@ public final class ClientWrites {
     }
 
     /// Runs a node's last flush or its close.
-    static void runClosing(Attempts.Attempt<BlockException> step) throws BlockException {
-        boolean _ = ScopedValue.where(CLOSING, true).call(() -> {
-            step.make();
-            return true;
-        });
+    static void runClosing(IoAction<BlockException> step) throws BlockException {
+        boolean _ = ScopedValue.where(CLOSING, true).call(step.asCall()::run);
     }
 
     static void flushForReopen(Node node) throws BlockException {

@@ -1,5 +1,6 @@
 package dev.lockstep.block.graph;
 
+import dev.lockstep.block.IoAction;
 import java.util.function.BooleanSupplier;
 
 /// Keeps a remote device from sending the current thread's requests on a new connection, which may lead to another
@@ -9,16 +10,10 @@ public final class SameConnection {
 
     private SameConnection() {}
 
-    /// The requests that must not reach a new connection.
-    @FunctionalInterface
-    public interface Requests<X extends Exception> {
-        void run() throws X;
-    }
-
     /// Runs requests on the current thread.
     ///
     /// @param hasReconnected whether the device has a connection that the caller has not checked; it must not block
-    public static <X extends Exception> void run(BooleanSupplier hasReconnected, Requests<X> requests) throws X {
+    public static <X extends Exception> void run(BooleanSupplier hasReconnected, IoAction<X> requests) throws X {
         boolean _ = ScopedValue.where(HAS_RECONNECTED, hasReconnected).call(() -> {
             requests.run();
             return true;

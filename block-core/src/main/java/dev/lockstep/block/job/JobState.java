@@ -8,9 +8,9 @@ import static dev.lockstep.block.job.LiveJob.Status.READY;
 import static dev.lockstep.block.job.LiveJob.Status.RUNNING;
 import static dev.lockstep.block.job.LiveJob.Status.STANDBY;
 
-import dev.lockstep.block.Attempts.Attempt;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.IoAction;
 import dev.lockstep.block.copy.CopyControl;
 import dev.lockstep.block.job.LiveJob.IoStatus;
 import dev.lockstep.block.job.LiveJob.Status;
@@ -474,10 +474,10 @@ final class JobState implements CopyControl {
         }
     }
 
-    private <X extends Exception> void runLocked(Attempt<X> step) throws X {
+    private <X extends Exception> void runLocked(IoAction<X> step) throws X {
         lock.lock();
         try {
-            step.make();
+            step.run();
         } finally {
             lock.unlock();
         }

@@ -6,6 +6,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.IoAction;
+import dev.lockstep.block.IoConsumer;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.bitmap.ClusterBitmap;
@@ -342,17 +343,9 @@ final class MirrorFilter extends FilterDevice implements WriteTracker, Abortable
         }
     }
 
-    /// A request to the source.
-    private interface OnDisk {
-        void run() throws BlockException;
-    }
-
-    /// A request to the target.
-    interface OnMirror {
-        void run(Gate target) throws BlockException;
-    }
-
-    private void change(long offset, long length, OnDisk onDisk, OnMirror onMirror) throws BlockException {
+    private void change(
+            long offset, long length, IoAction<BlockException> onDisk, IoConsumer<Gate, BlockException> onMirror)
+            throws BlockException {
         boolean done = false;
         boolean mirrored = mirror != null;
         try (var _ = mirrored ? ranges.exclusive(offset, length) : null) {
@@ -371,7 +364,7 @@ final class MirrorFilter extends FilterDevice implements WriteTracker, Abortable
     }
 
     /// Records a failure of the target, which never fails the guest's write.
-    boolean succeeds(OnMirror onMirror, Gate target) {
+    boolean succeeds(IoConsumer<Gate, BlockException> onMirror, Gate target) {
         try {
             onMirror.run(target);
             return true;

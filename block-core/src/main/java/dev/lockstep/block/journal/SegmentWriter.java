@@ -4,6 +4,7 @@ import static dev.lockstep.block.journal.SavedRun.CLUSTER_BYTES;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.IoConsumer;
 import dev.lockstep.block.journal.Chain.Link;
 import java.io.IOException;
 import java.nio.ByteBuffer;
@@ -62,16 +63,12 @@ final class SegmentWriter implements AutoCloseable {
         add(segment -> segment.save(offset / CLUSTER_BYTES, clusters));
     }
 
-    private interface Addition {
-        void apply(OpenSegment segment) throws IOException;
-    }
-
-    private void add(Addition addition) throws BlockException {
+    private void add(IoConsumer<OpenSegment, IOException> addition) throws BlockException {
         boolean isFull = journal.blocking(() -> {
             OpenSegment segment =
                     open == null ? OpenSegment.create(journal.directory, SnapshotJournal.newSpan(), null, 0) : open;
             open = segment;
-            addition.apply(segment);
+            addition.run(segment);
             return journal.isFull(segment.bytes(), segment.runs());
         });
         if (isFull) {

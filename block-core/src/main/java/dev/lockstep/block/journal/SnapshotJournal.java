@@ -2,6 +2,8 @@ package dev.lockstep.block.journal;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.IoAction;
+import dev.lockstep.block.IoCall;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.file.IoPool;
 import dev.lockstep.block.journal.Chain.Boundary;
@@ -59,16 +61,6 @@ final class SnapshotJournal {
     private final AtomicInteger readers = new AtomicInteger();
 
     private volatile boolean isClosed;
-
-    /// Work on the files.
-    interface Work<T extends @Nullable Object> {
-        T run() throws IOException;
-    }
-
-    /// Work on the files that has no result.
-    interface Task {
-        void run() throws IOException;
-    }
 
     /// @param description names the image in messages
     SnapshotJournal(String description, SegmentDirectory directory, long segmentBytes, Runnable onDamage) {
@@ -171,7 +163,7 @@ final class SnapshotJournal {
     }
 
     /// Runs a task while no other one changes the chain or writes to its segments.
-    void exclusively(Task task) throws BlockException {
+    void exclusively(IoAction<IOException> task) throws BlockException {
         changing.acquireUninterruptibly();
         try {
             if (isClosed) {
@@ -187,7 +179,7 @@ final class SnapshotJournal {
     }
 
     /// Runs work that reads segments, and repeats it if one of them is merged or deleted meanwhile.
-    <T extends @Nullable Object> T reading(Work<T> work) throws BlockException {
+    <T extends @Nullable Object> T reading(IoCall<T, IOException> work) throws BlockException {
         addReader();
         try {
             return call(reads, () -> {
@@ -213,11 +205,11 @@ final class SnapshotJournal {
     }
 
     /// Runs work on files that are not part of the chain.
-    <T extends @Nullable Object> T blocking(Work<T> work) throws BlockException {
+    <T extends @Nullable Object> T blocking(IoCall<T, IOException> work) throws BlockException {
         return call(reads, work);
     }
 
-    private <T extends @Nullable Object> T call(IoPool pool, Work<T> work) throws BlockException {
+    private <T extends @Nullable Object> T call(IoPool pool, IoCall<T, IOException> work) throws BlockException {
         return pool.call(() -> {
             try {
                 return work.run();

@@ -6,6 +6,7 @@ import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.Capabilities.Support;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.ExtentLimit;
+import dev.lockstep.block.IoAction;
 import dev.lockstep.block.Located;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.StoredNames;
@@ -378,14 +379,10 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
                 .toList();
     }
 
-    /// The part of a write or zero request that changes the store.
-    private interface Change {
-        void apply() throws BlockException;
-    }
-
-    private void change(String operation, long offset, long length, Change change) throws BlockException {
+    private void change(String operation, long offset, long length, IoAction<BlockException> change)
+            throws BlockException {
         if (holds(offset, length)) {
-            change.apply();
+            change.run();
         } else {
             changeMissing(operation, offset, length, change);
         }
@@ -394,7 +391,8 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
         }
     }
 
-    private void changeMissing(String operation, long offset, long length, Change change) throws BlockException {
+    private void changeMissing(String operation, long offset, long length, IoAction<BlockException> change)
+            throws BlockException {
         long start = clusterStart(offset);
         long end = clusterEnd(offset + length);
         try (var _ = locks.exclusive(start, end - start)) {
@@ -402,7 +400,7 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
             boolean done = false;
             try {
                 fillEdges(start, offset, offset + length, end);
-                change.apply();
+                change.run();
                 done = true;
             } finally {
                 finishCharge(start, end, charge, done);

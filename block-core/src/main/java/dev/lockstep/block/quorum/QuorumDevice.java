@@ -398,7 +398,7 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable, Bi
                 .anyMatch(it -> isImage.test(it.place()));
     }
 
-    private void runReplacement(ChildSource next, IoConsumer<Replacement> steps) throws BlockException {
+    private void runReplacement(ChildSource next, IoConsumer<Replacement, BlockException> steps) throws BlockException {
         checkWritable("change the children");
         // The upkeep takes the turn of an interrupted replacement for a moment in each round.
         if (!Polling.until(Duration.ofSeconds(1), () -> io.replacement.compareAndSet(null, next))) {

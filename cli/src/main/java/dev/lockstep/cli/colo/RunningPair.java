@@ -1,6 +1,7 @@
 package dev.lockstep.cli.colo;
 
 import dev.lockstep.colo.machine.State;
+import dev.lockstep.runtime.Task;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.concurrent.locks.LockSupport;
@@ -11,22 +12,17 @@ final class RunningPair {
     private static final long POLL_NANOS = 100_000_000L;
     private static final Duration TIMEOUT = Duration.ofMinutes(1);
 
-    /// Queries the status of a node.
-    interface StatusQuery {
-        JsonNode get() throws IOException, InterruptedException;
-    }
-
     private RunningPair() {}
 
     /// Waits, and prints resync progress to standard error.
     ///
     /// @param command the prefix of the progress lines
     /// @return the status of the running pair
-    static JsonNode await(String command, StatusQuery node) throws IOException, InterruptedException {
+    static JsonNode await(String command, Task.Work<JsonNode> node) throws IOException, InterruptedException {
         SyncReport report = new SyncReport(command);
         long since = System.nanoTime();
         while (true) {
-            JsonNode status = node.get();
+            JsonNode status = node.run();
             String state = status.path("state").asString();
             if (state.equals(State.RUNNING.label())) {
                 return status;

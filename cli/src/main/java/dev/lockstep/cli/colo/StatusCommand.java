@@ -5,6 +5,7 @@ import dev.lockstep.cli.common.ScrubText;
 import dev.lockstep.cli.common.ServerConfig;
 import dev.lockstep.colo.machine.State;
 import dev.lockstep.qmp.Json;
+import dev.lockstep.runtime.Task;
 import java.io.IOException;
 import java.util.ArrayList;
 import java.util.Arrays;
@@ -64,8 +65,8 @@ final class StatusCommand implements Callable<Integer> {
         if (wait) {
             monitor.awaitServer("lockstep colo status").close();
         }
-        RunningPair.StatusQuery node = () -> monitor.execute("colo-status", Json.object());
-        JsonNode status = wait ? RunningPair.await("lockstep colo status", node) : node.get();
+        Task.Work<JsonNode> node = () -> monitor.execute("colo-status", Json.object());
+        JsonNode status = wait ? RunningPair.await("lockstep colo status", node) : node.run();
         System.out.println(json ? Json.text(status) : formatText(status));
         return 0;
     }

@@ -6,6 +6,7 @@ import dev.lockstep.cli.common.ServerConfig;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpClient;
 import dev.lockstep.qmp.QmpException;
+import dev.lockstep.runtime.Task;
 import dev.lockstep.runtime.Time;
 import java.io.IOException;
 import java.nio.file.Path;
@@ -56,10 +57,6 @@ final class StatusCommand implements Callable<Integer> {
     @Parameters(arity = "0..1", paramLabel = "QUORUM", description = QuorumCommand.NAME_HELP)
     private @Nullable String name;
 
-    private interface Query {
-        ArrayNode run() throws IOException, InterruptedException;
-    }
-
     @Override
     public Integer call() throws IOException, InterruptedException {
         List<Path> files =
@@ -92,7 +89,7 @@ final class StatusCommand implements Callable<Integer> {
         return all;
     }
 
-    private ArrayNode await(Query query) throws IOException, InterruptedException {
+    private ArrayNode await(Task.Work<ArrayNode> query) throws IOException, InterruptedException {
         long least = Long.MAX_VALUE;
         long progressNanos = Time.nanos();
         while (wait && Time.since(progressNanos).compareTo(STALL_LIMIT) < 0) {

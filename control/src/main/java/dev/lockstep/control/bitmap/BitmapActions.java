@@ -2,6 +2,7 @@ package dev.lockstep.control.bitmap;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Digests;
+import dev.lockstep.block.IoConsumer;
 import dev.lockstep.block.bitmap.Bitmapped;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.bitmap.DirtyBitmap;
@@ -63,11 +64,6 @@ public final class BitmapActions {
 
             @Argument("The source bitmaps, of this node or of others.")
             List<MergedBitmap> bitmaps) {}
-
-    /// An edit of a node's bitmaps.
-    private interface Edit {
-        void run(DirtyBitmaps bitmaps) throws IOException;
-    }
 
     /// An edit of one bitmap.
     private interface NamedEdit {
@@ -214,7 +210,12 @@ public final class BitmapActions {
     /// @param isStored whether the node must store the edit of a persistent bitmap
     /// @param sources other nodes that must not change meanwhile
     private record Editing(
-            Names names, String node, String name, boolean isStored, List<MergedBitmap> sources, Edit edit)
+            Names names,
+            String node,
+            String name,
+            boolean isStored,
+            List<MergedBitmap> sources,
+            IoConsumer<DirtyBitmaps, IOException> edit)
             implements TransactionAction {
         @Override
         public List<Node> prepare() throws IOException {

@@ -1,6 +1,7 @@
 package dev.lockstep.control.blockjob;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.IoCall;
 import dev.lockstep.block.copy.CopyControl;
 import dev.lockstep.block.job.LiveJob;
 import dev.lockstep.block.job.LiveWork;
@@ -19,11 +20,6 @@ final class ReadWriteWork<W extends LiveWork> implements LiveWork {
     private final Relink completion;
     private @Nullable LiveJob job;
 
-    /// Creates the wrapped driver.
-    interface Maker<W extends LiveWork> {
-        W make() throws BlockException;
-    }
-
     private ReadWriteWork(W work, Relink freeze, Relink completion) {
         this.work = work;
         this.freeze = freeze;
@@ -38,10 +34,10 @@ final class ReadWriteWork<W extends LiveWork> implements LiveWork {
     ///
     /// @param freeze reopens the image read-only
     /// @param completion runs after the job has changed the graph
-    static <W extends LiveWork> ReadWriteWork<W> of(Relink freeze, Relink completion, Maker<W> maker)
+    static <W extends LiveWork> ReadWriteWork<W> of(Relink freeze, Relink completion, IoCall<W, BlockException> maker)
             throws BlockException {
         try {
-            return new ReadWriteWork<>(maker.make(), freeze, completion);
+            return new ReadWriteWork<>(maker.run(), freeze, completion);
         } catch (BlockException e) {
             runQuietly(freeze);
             throw e;

@@ -6,6 +6,7 @@ import dev.lockstep.block.text.ShellWords;
 import dev.lockstep.control.job.JobCommands;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpException;
+import dev.lockstep.runtime.Task;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.List;
@@ -36,10 +37,6 @@ final class DiskOperation implements BlankCheck.Observer {
     /// The progress of a long check of the target, until the job starts.
     private volatile @Nullable String checking;
 
-    interface Step {
-        void run() throws IOException, InterruptedException;
-    }
-
     DiskOperation(DiskServer server, DiskRequest request) {
         this.server = server;
         this.request = request;
@@ -48,7 +45,7 @@ final class DiskOperation implements BlankCheck.Observer {
         speed = request.speed();
     }
 
-    void run(Step steps) {
+    void run(Task.Action steps) {
         try {
             steps.run();
         } catch (IOException | InterruptedException | RuntimeException | Error e) {
@@ -117,7 +114,8 @@ final class DiskOperation implements BlankCheck.Observer {
     /// Runs a job to its end.
     ///
     /// @param beforeSwitch runs when the job is ready; its failure cancels the job
-    void runJob(String command, Map<String, ?> arguments, Step beforeSwitch) throws IOException, InterruptedException {
+    void runJob(String command, Map<String, ?> arguments, Task.Action beforeSwitch)
+            throws IOException, InterruptedException {
         checkCancelled();
         checking = null;
         long limit = speed;

@@ -1,6 +1,7 @@
 package dev.lockstep.control.job;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.IoConsumer;
 import dev.lockstep.block.copy.CopyControl.Side;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.job.JobTerms;
@@ -111,11 +112,6 @@ public final class JobCommands implements LiveListener {
             @Argument("The new copy mode. A mirror cannot return to `background`.")
             CopyMode copyMode) {}
 
-    /// A command to a job.
-    private interface JobVerb {
-        void of(LiveJob job) throws BlockException;
-    }
-
     /// Creates an empty job table.
     ///
     /// @param event sends an event to all clients
@@ -169,10 +165,11 @@ public final class JobCommands implements LiveListener {
         return all;
     }
 
-    private void addVerb(List<Command<?>> all, String verb, String summary, JobVerb action) {
-        all.add(Command.action("job-" + verb, summary, Named.class, named -> action.of(find(named.id()))));
+    private void addVerb(
+            List<Command<?>> all, String verb, String summary, IoConsumer<LiveJob, BlockException> action) {
+        all.add(Command.action("job-" + verb, summary, Named.class, named -> action.run(find(named.id()))));
         all.add(Command.action(
-                "block-job-" + verb, summary, LegacyJobArgs.class, named -> action.of(findLegacy(named.device()))));
+                "block-job-" + verb, summary, LegacyJobArgs.class, named -> action.run(findLegacy(named.device()))));
     }
 
     /// Validates a new job's arguments and returns its ID.
@@ -307,10 +304,10 @@ public final class JobCommands implements LiveListener {
         return isStopping;
     }
 
-    private static void applyToAll(List<LiveJob> jobs, JobVerb verb) {
+    private static void applyToAll(List<LiveJob> jobs, IoConsumer<LiveJob, BlockException> verb) {
         for (LiveJob job : jobs) {
             try {
-                verb.of(job);
+                verb.run(job);
             } catch (BlockException _) {
                 // The job is already ending.
             }

@@ -4,6 +4,7 @@ import static dev.lockstep.block.Units.SECTOR_BYTES;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.IoAction;
 import dev.lockstep.block.QemuLink;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.graph.Gate;
@@ -37,11 +38,6 @@ final class ExportedFile {
 
     /// The attributes that `chmod` and `chown` change. They last as long as the export.
     record Access(int mode, int user, int group) {}
-
-    @FunctionalInterface
-    private interface Request {
-        void run() throws BlockException;
-    }
 
     final LazyTruncation truncation;
 
@@ -289,7 +285,8 @@ final class ExportedFile {
         return end;
     }
 
-    private void count(Operation operation, long offset, long length, Request request) throws BlockException {
+    private void count(Operation operation, long offset, long length, IoAction<BlockException> request)
+            throws BlockException {
         long begin = System.nanoTime();
         statistics.addPending(operation, 1);
         try {

@@ -1,5 +1,6 @@
 package dev.lockstep.nbd.tls;
 
+import dev.lockstep.block.IoCall;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.util.concurrent.locks.ReentrantLock;
@@ -23,13 +24,8 @@ import org.jspecify.annotations.Nullable;
 final class BouncyEngine extends SSLEngine {
     static final ProtocolVersion[] VERSIONS = ProtocolVersion.TLSv13.downTo(ProtocolVersion.TLSv12);
 
-    /// Starts the client's or the server's handshake.
-    interface Beginning {
-        TlsProtocol begin() throws IOException;
-    }
-
     private final boolean client;
-    private final Beginning beginning;
+    private final IoCall<TlsProtocol, IOException> beginning;
     private final BouncySession session;
 
     /// Guards: all following fields. A reader and a writer may call concurrently.
@@ -48,7 +44,7 @@ final class BouncyEngine extends SSLEngine {
     private boolean finishedWasReported;
     private boolean outboundClosed;
 
-    BouncyEngine(boolean client, BouncySession session, Beginning beginning) {
+    BouncyEngine(boolean client, BouncySession session, IoCall<TlsProtocol, IOException> beginning) {
         this.client = client;
         this.session = session;
         this.beginning = beginning;
@@ -185,7 +181,7 @@ final class BouncyEngine extends SSLEngine {
         TlsProtocol current = protocol;
         if (current == null) {
             try {
-                current = beginning.begin();
+                current = beginning.run();
             } catch (IOException e) {
                 throw new SSLException(e.getMessage(), e);
             }

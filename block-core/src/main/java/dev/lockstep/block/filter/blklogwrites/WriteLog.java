@@ -1,6 +1,7 @@
 package dev.lockstep.block.filter.blklogwrites;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.IoAction;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.graph.Gate;
 import java.nio.ByteBuffer;
@@ -78,14 +79,8 @@ final class WriteLog {
         }
     }
 
-    /// A flush of the disk, during which nothing else is logged.
-    @FunctionalInterface
-    interface Flush {
-        void run() throws BlockException;
-    }
-
     /// Executes a flush and logs it.
-    void flush(Flush flush) throws BlockException {
+    void flush(IoAction<BlockException> flush) throws BlockException {
         lock.lock();
         try {
             flush.run();

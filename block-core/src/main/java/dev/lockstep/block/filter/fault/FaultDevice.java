@@ -3,6 +3,7 @@ package dev.lockstep.block.filter.fault;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.IoAction;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.filter.ResizableFilter;
 import dev.lockstep.block.filter.fault.Fault.Operation;
@@ -158,11 +159,8 @@ public final class FaultDevice extends ResizableFilter implements Abortable {
         }
     }
 
-    private interface Request {
-        void run() throws BlockException;
-    }
-
-    private void run(Operation operation, long offset, long length, Request request) throws BlockException {
+    private void run(Operation operation, long offset, long length, IoAction<BlockException> request)
+            throws BlockException {
         injectFaults(operation, offset, length, false);
         request.run();
         injectFaults(operation, offset, length, true);

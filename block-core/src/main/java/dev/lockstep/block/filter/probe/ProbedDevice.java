@@ -4,6 +4,7 @@ import static dev.lockstep.block.filter.probe.ImageFormat.PROBE_BYTES;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.IoAction;
 import dev.lockstep.block.Pending;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.WriteFlag;
@@ -24,12 +25,6 @@ public final class ProbedDevice extends ResizableFilter {
     /// Creates the filter.
     public ProbedDevice(Gate child) {
         super(child);
-    }
-
-    /// A request that changes the device.
-    @FunctionalInterface
-    private interface Change {
-        void run() throws BlockException;
     }
 
     @Override
@@ -69,7 +64,8 @@ public final class ProbedDevice extends ResizableFilter {
         guarded("discard", offset, zeroes(length), () -> child.discard(offset, length));
     }
 
-    private void guarded(String operation, long offset, ByteBuffer source, Change change) throws BlockException {
+    private void guarded(String operation, long offset, ByteBuffer source, IoAction<BlockException> change)
+            throws BlockException {
         try (RangeLock.Hold _ = headLock.exclusive(0, PROBE_BYTES)) {
             byte[] head = new byte[(int) Math.min(PROBE_BYTES, size())];
             child.read(0, ByteBuffer.wrap(head));

@@ -3,6 +3,7 @@ package dev.lockstep.block.qcow2.bitmaps;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.HeapSpace;
+import dev.lockstep.block.IoAction;
 import dev.lockstep.block.bitmap.BitmapKeeper;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.bitmap.DirtyBitmap;
@@ -210,18 +211,11 @@ public final class ImageBitmaps implements BitmapKeeper {
         uncertain = uncertain.inUse(_ -> false).replacing(uncertain, file);
     }
 
-    /// An action that resizes the disk.
-    @FunctionalInterface
-    public interface Resizing {
-        /// Resizes the disk and updates the header.
-        void run() throws BlockException;
-    }
-
     /// Resizes the bitmaps together with the disk. All are first flagged as in use, because after a
     /// crash their tables might not match the disk size. Nothing is recorded during the resize.
     ///
     /// @throws BlockException also if a bitmap is inconsistent, as in QEMU
-    public void follow(Tables tables, Resizing resizing) throws BlockException {
+    public void follow(Tables tables, IoAction<BlockException> resizing) throws BlockException {
         for (DirtyBitmap bitmap : bitmaps.all()) {
             ClusterBitmap _ = bitmap.bits();
         }

@@ -60,7 +60,7 @@ public record Arrival(
         Arrival[] found = new Arrival[children.size()];
         AtomicInteger needed = new AtomicInteger(io.settings.threshold());
         Queue<Voter> waiting = new ConcurrentLinkedQueue<>(children);
-        Function<Boolean, IoConsumer<Voter>> opener = mayHang -> child -> {
+        Function<Boolean, IoConsumer<Voter, BlockException>> opener = mayHang -> child -> {
             Arrival arrival = open(io, child, mayHang);
             found[children.indexOf(child)] = arrival;
             if (arrival.failure == null) {

@@ -99,7 +99,7 @@ final class ContentCheck {
         ranges.add(first, first + bytes / PAGE_BYTES * PAGE_BYTES);
     }
 
-    private void forEach(List<Subject> subjects, IoConsumer<Subject> action) throws BlockException {
+    private void forEach(List<Subject> subjects, IoConsumer<Subject, BlockException> action) throws BlockException {
         BackgroundCall.runEach(subjects, timeout, subject -> {
             try {
                 if (!failures.containsKey(subject.voter)) {

@@ -6,6 +6,7 @@ import static dev.lockstep.block.quorum.vote.ChecksumTable.REGION_BYTES;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.ExtentLimit;
+import dev.lockstep.block.IoConsumer;
 import dev.lockstep.block.RangeSet;
 import dev.lockstep.block.RangeSet.Run;
 import dev.lockstep.block.WriteFlag;
@@ -34,12 +35,6 @@ record ChecksumCopies(Settings settings, Ledger ledger) {
 
     /// Each retry on a full drive makes the quorum compute checksums that it then cannot store.
     private static final Duration RETRY_INTERVAL = Duration.ofSeconds(30);
-
-    /// A request to one copy.
-    @FunctionalInterface
-    interface Call {
-        void run(BlockDevice area) throws IOException;
-    }
 
     /// Returns the copies that are open and have not failed, the fastest first.
     List<ChecksumCopy> online() {
@@ -75,7 +70,7 @@ record ChecksumCopies(Settings settings, Ledger ledger) {
     /// Runs a request, and returns the copies on which it has succeeded.
     ///
     /// @param enough the number of successes after which the time-out begins
-    List<ChecksumCopy> run(List<ChecksumCopy> asked, int enough, Call call) {
+    List<ChecksumCopy> run(List<ChecksumCopy> asked, int enough, IoConsumer<BlockDevice, IOException> call) {
         List<@Nullable BlockDevice> areas =
                 asked.stream().<@Nullable BlockDevice>map(ChecksumCopy::area).toList();
         Ballot<ChecksumCopy> ballot = Ballot.hold(

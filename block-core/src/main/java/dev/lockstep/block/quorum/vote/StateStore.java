@@ -408,7 +408,7 @@ public final class StateStore {
     }
 
     /// Runs an action that has a time-out, so that all files that hang share one. A file that fails goes offline.
-    private void forEach(List<StateCopy> copies, IoConsumer<StateCopy> action) {
+    private void forEach(List<StateCopy> copies, IoConsumer<StateCopy, BlockException> action) {
         try {
             BackgroundCall.runEach(copies, settings.ioTimeout(), copy -> {
                 try {

@@ -2,6 +2,7 @@ package dev.lockstep.cluster.backup;
 
 import dev.lockstep.block.AtomicFile;
 import dev.lockstep.block.DirectorySync;
+import dev.lockstep.block.IoConsumer;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.RecordJson;
@@ -135,11 +136,7 @@ final class Destinations {
         unusedUntil.keySet().removeAll(deleted);
     }
 
-    private interface DirectoryAction {
-        void run(Path directory) throws IOException;
-    }
-
-    private void onDrives(DirectoryAction action) throws InterruptedException {
+    private void onDrives(IoConsumer<Path, IOException> action) throws InterruptedException {
         for (Drive drive : host.local().pool().bestDrives()) {
             Path directory = drive.path().resolve(Pool.DESTINATIONS);
             try {

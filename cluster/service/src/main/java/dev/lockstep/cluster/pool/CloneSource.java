@@ -3,7 +3,7 @@ package dev.lockstep.cluster.pool;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Extent;
-import dev.lockstep.block.ExtentLimit;
+import dev.lockstep.block.IoCall;
 import dev.lockstep.block.checksum.BadBlock;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.runtime.Time;
@@ -49,7 +49,7 @@ final class CloneSource extends FilterDevice {
         return repeat(() -> child.extents(offset, length));
     }
 
-    private <T> T repeat(ExtentLimit.Query<T> request) throws BlockException {
+    private <T> T repeat(IoCall<T, BlockException> request) throws BlockException {
         requests.incrementAndGet();
         try {
             while (true) {

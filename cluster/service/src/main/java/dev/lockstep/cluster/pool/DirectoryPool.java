@@ -2,6 +2,7 @@ package dev.lockstep.cluster.pool;
 
 import dev.lockstep.block.AtomicFile;
 import dev.lockstep.block.DirectorySync;
+import dev.lockstep.block.IoConsumer;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.FileOptions;
@@ -248,11 +249,8 @@ public final class DirectoryPool implements Pool {
         return install(volume, adopted.format(), image -> Files.createSymbolicLink(image, Path.of(adopted.path())));
     }
 
-    private interface ImageMaker {
-        void make(Path image) throws IOException;
-    }
-
-    private Replica install(VolumeRecord volume, String format, ImageMaker maker) throws IOException {
+    private Replica install(VolumeRecord volume, String format, IoConsumer<Path, IOException> maker)
+            throws IOException {
         if (find(volume).isPresent()) {
             throw new IOException("cannot create the replica %s: it exists".formatted(home(volume)));
         }
@@ -262,7 +260,7 @@ public final class DirectoryPool implements Pool {
         try {
             Files.createDirectory(
                     scratch, PosixFilePermissions.asFileAttribute(PosixFilePermissions.fromString("rwx------")));
-            maker.make(replica(scratch, format).image());
+            maker.run(replica(scratch, format).image());
             DirectorySync.withMetadata(scratch);
             AtomicFile.rename(scratch, home(volume));
         } catch (IOException e) {

@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.service;
 
+import dev.lockstep.block.IoConsumer;
 import dev.lockstep.cluster.ClusterCalls;
 import dev.lockstep.cluster.ClusterCalls.Drain;
 import dev.lockstep.cluster.ClusterCalls.Remove;
@@ -41,18 +42,15 @@ record HostCommands(LocalHost host, EtcdMembers etcd, Evacuation guests) {
                 }));
     }
 
-    private interface Check {
-        void require(ClusterView view) throws IOException;
-    }
-
     /// The check is a part of the transaction, so two commands cannot each rely on the other's host.
-    private void setMode(String name, HostRecord.Mode mode, Check check) throws IOException, InterruptedException {
+    private void setMode(String name, HostRecord.Mode mode, IoConsumer<ClusterView, IOException> check)
+            throws IOException, InterruptedException {
         ClusterView _ = host.store().update(view -> {
             HostRecord before = view.host(name);
             if (before.mode() == mode) {
                 return new CatalogEdit();
             }
-            check.require(view);
+            check.run(view);
             CatalogEdit edit = new CatalogEdit().put(before.withMode(mode));
             // A host that joins under the name has another pool.
             if (mode == HostRecord.Mode.REMOVED) {

@@ -3,6 +3,7 @@ package dev.lockstep.block.replication;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.IoAction;
+import dev.lockstep.block.IoConsumer;
 import dev.lockstep.block.Polling;
 import dev.lockstep.block.graph.Change;
 import dev.lockstep.block.graph.Graph;
@@ -67,11 +68,6 @@ public final class Replication implements AutoCloseable {
         BlockException cannot(String operation) {
             return invalid("cannot %s: %s".formatted(operation, device.state().error()));
         }
-    }
-
-    /// A part of a command.
-    private interface Step<T> {
-        void apply(T subject) throws BlockException;
     }
 
     /// Creates the controller of a graph's present and future `replication` nodes.
@@ -439,18 +435,18 @@ public final class Replication implements AutoCloseable {
         return disks(stages).stream().filter(Disk::isSecondary).toList();
     }
 
-    private static void each(List<Disk> disks, Step<Secondary> step) throws BlockException {
+    private static void each(List<Disk> disks, IoConsumer<Secondary, BlockException> step) throws BlockException {
         for (Disk disk : disks) {
-            step.apply(disk.secondary());
+            step.run(disk.secondary());
         }
     }
 
     /// Runs a step in one transaction, while all the secondaries are drained.
-    private void change(List<Disk> disks, Step<Change> step) throws BlockException {
+    private void change(List<Disk> disks, IoConsumer<Change, BlockException> step) throws BlockException {
         List<Node> targets = new ArrayList<>();
         each(disks, secondary -> targets.add(secondary.images().disk()));
         try (Change change = graph.change(DRAIN_TIMEOUT, targets.toArray(Node[]::new))) {
-            step.apply(change);
+            step.run(change);
             change.commit();
         } finally {
             each(disks, Secondary::closeUnusedFilters);

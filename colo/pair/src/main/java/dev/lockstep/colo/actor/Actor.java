@@ -22,6 +22,7 @@ import dev.lockstep.colo.protocol.LinkProtocol;
 import dev.lockstep.colo.protocol.RejectedException;
 import dev.lockstep.qmp.QmpException;
 import dev.lockstep.runtime.Notifier;
+import dev.lockstep.runtime.Task;
 import java.io.IOException;
 import java.security.SecureRandom;
 import java.time.Duration;
@@ -87,12 +88,6 @@ public final class Actor implements MachineRunner, AutoCloseable {
 
         /// Does the work after a store that nothing waits for.
         default void compact() throws IOException {}
-    }
-
-    /// The work of a long action.
-    @FunctionalInterface
-    public interface Work {
-        void run() throws IOException, InterruptedException;
     }
 
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
@@ -254,16 +249,16 @@ public final class Actor implements MachineRunner, AutoCloseable {
     }
 
     /// Runs a long action in the background, and posts its outcome.
-    public void begin(long ticket, Work work) {
+    public void begin(long ticket, Task.Action work) {
         actions.execute(() -> run(ticket, FailureSource.LOCAL, work, new Event.Done(ticket)));
     }
 
     /// Runs a long action after the stores that have been started, and before later ones.
-    public void beginBetweenStores(long ticket, Work work) {
+    public void beginBetweenStores(long ticket, Task.Action work) {
         stores.execute(() -> run(ticket, FailureSource.LOCAL, work, new Event.Done(ticket)));
     }
 
-    private void run(long ticket, FailureSource source, Work work, @Nullable Event success) {
+    private void run(long ticket, FailureSource source, Task.Action work, @Nullable Event success) {
         try {
             work.run();
             if (success != null) {

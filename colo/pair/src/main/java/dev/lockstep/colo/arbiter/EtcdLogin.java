@@ -1,6 +1,7 @@
 package dev.lockstep.colo.arbiter;
 
 import dev.lockstep.nbd.Address;
+import dev.lockstep.runtime.Task;
 import java.io.IOException;
 import java.net.http.HttpResponse;
 import java.time.Duration;
@@ -26,11 +27,6 @@ final class EtcdLogin {
     /// The messages for a token that is missing, has expired, or precedes a change of users or roles.
     private static final Pattern REJECTED = Pattern.compile("auth token|user name is empty|revision [a-z ]*is old");
 
-    interface Request {
-        /// Logs in, and returns the token.
-        String send() throws IOException, InterruptedException;
-    }
-
     private record Failure(IOException cause, long nanos) {}
 
     /// Admits one login. Guards: failures, and changes of token.
@@ -53,7 +49,7 @@ final class EtcdLogin {
     }
 
     /// Returns the successor of a token that a member has rejected. It logs in unless another caller has done so.
-    String renew(String rejected, Address member, Request login) throws IOException, InterruptedException {
+    String renew(String rejected, Address member, Task.Work<String> login) throws IOException, InterruptedException {
         if (!turn.tryAcquire(TIMEOUT.toNanos(), TimeUnit.NANOSECONDS)) {
             throw new IOException("no login within %d s".formatted(TIMEOUT.toSeconds()));
         }
@@ -67,13 +63,13 @@ final class EtcdLogin {
         }
     }
 
-    private String logIn(Address member, Request login) throws IOException, InterruptedException {
+    private String logIn(Address member, Task.Work<String> login) throws IOException, InterruptedException {
         Failure last = failures.get(member);
         if (last != null && System.nanoTime() - last.nanos() < FAILURE_NANOS) {
             throw new IOException(last.cause().getMessage(), last.cause());
         }
         try {
-            return login.send();
+            return login.run();
         } catch (IOException e) {
             failures.put(member, new Failure(e, System.nanoTime()));
             throw e;

@@ -2,6 +2,7 @@ package dev.lockstep.colo.arbiter;
 
 import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Nonce;
+import dev.lockstep.runtime.Task;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.HashMap;
@@ -58,11 +59,6 @@ final class SharedEtcd implements EtcdMirror.Listener {
 
     private final AtomicLong checkedNanos = new AtomicLong(System.nanoTime() - HEALTH_NANOS);
     private volatile @Nullable String fault;
-
-    /// Checks that etcd could store a change.
-    interface HealthCheck {
-        void run() throws IOException, InterruptedException;
-    }
 
     private SharedEtcd(ArbiterOptions options) throws IOException {
         this.options = options;
@@ -122,7 +118,7 @@ final class SharedEtcd implements EtcdMirror.Listener {
     /// Runs a check on behalf of all nodes, unless one has begun in the last 2 s.
     ///
     /// @throws IOException if the last check has failed
-    void requireHealth(HealthCheck check) throws IOException, InterruptedException {
+    void requireHealth(Task.Action check) throws IOException, InterruptedException {
         long checked = checkedNanos.get();
         if (System.nanoTime() - checked >= HEALTH_NANOS && checkedNanos.compareAndSet(checked, System.nanoTime())) {
             try {

@@ -1,6 +1,7 @@
 package dev.lockstep.colo.disk;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.IoAction;
 
 /// Runs local I/O that may hang, so that it times out and does not keep its caller from a handover.
 @FunctionalInterface
@@ -8,14 +9,8 @@ public interface IoGuard {
     /// Runs I/O without a time-out.
     IoGuard NONE = (_, io) -> io.run();
 
-    /// Blocking I/O.
-    @FunctionalInterface
-    interface Io {
-        void run() throws BlockException;
-    }
-
     /// Runs `io`, which may continue on another thread after this method has thrown.
     ///
     /// @param subject the file, for messages
-    void run(String subject, Io io) throws BlockException;
+    void run(String subject, IoAction<BlockException> io) throws BlockException;
 }

@@ -10,6 +10,7 @@ import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.Capabilities.Support;
 import dev.lockstep.block.DurableWrite;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.IoAction;
 import dev.lockstep.block.Pending;
 import dev.lockstep.block.WriteBatch;
 import dev.lockstep.block.WriteFlag;
@@ -161,7 +162,7 @@ public final class WatchedDisk {
     /// request is in flight.
     ///
     /// @param imageTest repeats what has failed below the checksums, where this test must skip the bad blocks
-    public void test(BlockDevice disk, IoGuard.Io imageTest) throws BlockException {
+    public void test(BlockDevice disk, IoAction<BlockException> imageTest) throws BlockException {
         try {
             disk.flush();
         } catch (BlockException e) {
@@ -215,7 +216,7 @@ public final class WatchedDisk {
 
         /// Requests run on virtual threads or on those of an event loop. The node's own work is not abandoned.
         @Override
-        public void run(String subject, Io io) throws BlockException {
+        public void run(String subject, IoAction<BlockException> io) throws BlockException {
             if (Thread.currentThread().isVirtual() || LoopThreads.isCurrent()) {
                 new Call(watchFile(subject), io).startSyncing().join(true);
                 return;
@@ -364,7 +365,7 @@ public final class WatchedDisk {
         private class Call extends BackgroundCall<Boolean> implements Pending {
             private final IoWatchdog.Operation operation;
 
-            Call(IoWatchdog.Operation operation, Io io) {
+            Call(IoWatchdog.Operation operation, IoAction<BlockException> io) {
                 super(() -> {
                     calls.throwIfAbandoned();
                     io.run();
@@ -429,7 +430,7 @@ public final class WatchedDisk {
         @Override
         public Pending startZero(long offset, long length, Set<WriteFlag> flags) {
             Failure range = firstPart(offset, length, true);
-            Io zero = () -> child.zero(offset, length, WriteFlag.without(flags, WriteFlag.FUA));
+            IoAction<BlockException> zero = () -> child.zero(offset, length, WriteFlag.without(flags, WriteFlag.FUA));
             return flags.contains(WriteFlag.FUA) ? startSyncing(range, zero) : start(range, zero);
         }
 
@@ -450,14 +451,14 @@ public final class WatchedDisk {
         }
 
         /// Starts I/O that a flush follows.
-        private Call startSyncing(Failure range, Io io) {
+        private Call startSyncing(Failure range, IoAction<BlockException> io) {
             IoWatchdog.Operation operation = watchdog.begin(name, range);
-            Io both = () -> {
+            IoAction<BlockException> both = () -> {
                 io.run();
                 operation.beginFlush();
                 child.flush();
             };
-            Io durableWrite = () -> DurableWrite.run(range.offset(), range.length(), both::run);
+            IoAction<BlockException> durableWrite = () -> DurableWrite.run(range.offset(), range.length(), both);
             return new Call(operation, range.write() ? durableWrite : both).startSyncing();
         }
 
@@ -503,7 +504,7 @@ public final class WatchedDisk {
             }
         }
 
-        private Call start(Failure range, Io io) {
+        private Call start(Failure range, IoAction<BlockException> io) {
             return new Call(watchdog.begin(name, range), io).startOn(Thread::startVirtualThread);
         }
 

@@ -10,7 +10,6 @@ import dev.lockstep.block.journal.RevertCost;
 import dev.lockstep.block.journal.Snapshot;
 import dev.lockstep.block.journal.SnapshotDevice;
 import dev.lockstep.block.journal.SpaceGuard;
-import dev.lockstep.colo.actor.Actor;
 import dev.lockstep.colo.actor.BackgroundWork;
 import dev.lockstep.colo.integrity.NodeChecksums;
 import dev.lockstep.colo.link.MemberAddresses;
@@ -23,6 +22,7 @@ import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.store.StateFile;
 import dev.lockstep.control.command.Command;
+import dev.lockstep.runtime.Task;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -237,7 +237,7 @@ public final class NodeJournal implements AutoCloseable {
     /// Runs a phase of a snapshot. Only the actor's thread calls this.
     ///
     /// @param flush flushes the disk, and reports a failure to the state machine
-    public void take(Action.TakeSnapshot action, Actor.Work flush) {
+    public void take(Action.TakeSnapshot action, Task.Action flush) {
         String name = (action.anchor() ? ANCHOR : "") + action.id();
         String unused = prepared;
         switch (action.phase()) {
@@ -301,11 +301,11 @@ public final class NodeJournal implements AutoCloseable {
         });
     }
 
-    private void start(long ticket, Actor.Work work) {
+    private void start(long ticket, Task.Action work) {
         actions.execute(() -> run(ticket, work));
     }
 
-    private void run(long ticket, Actor.Work work) {
+    private void run(long ticket, Task.Action work) {
         Event outcome = new Event.Done(ticket);
         try {
             work.run();

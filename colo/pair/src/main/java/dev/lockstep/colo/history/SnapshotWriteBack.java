@@ -4,6 +4,7 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.IoAction;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.colo.machine.Nonce;
@@ -26,10 +27,6 @@ final class SnapshotWriteBack {
     public interface Target {
         /// Returns the edge above replication, when no client has a write in flight.
         Gate await() throws BlockException, InterruptedException;
-    }
-
-    private interface Request {
-        void run() throws BlockException;
     }
 
     private final Gate snapshot;
@@ -118,7 +115,7 @@ final class SnapshotWriteBack {
         }
     }
 
-    private void start(Request request) throws BlockException {
+    private void start(IoAction<BlockException> request) throws BlockException {
         throwFailure();
         slots.acquireUninterruptibly();
         Thread.ofVirtual().name("colo-revert").start(() -> {

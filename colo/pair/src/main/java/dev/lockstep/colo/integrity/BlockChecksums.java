@@ -7,12 +7,12 @@ import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.Capabilities.Support;
 import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.Digests;
+import dev.lockstep.block.IoAction;
 import dev.lockstep.block.Pending;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.colo.Side;
-import dev.lockstep.colo.disk.IoGuard;
 import java.nio.ByteBuffer;
 import java.security.MessageDigest;
 import java.util.ArrayList;
@@ -45,7 +45,7 @@ public final class BlockChecksums implements BlockDevice {
     /// @param checksums the peer's checksums
     /// @param data begins at index 0
     /// @param fill reads the local data into `data` while the peer computes its checksums
-    public static List<Side.Range> compare(Gate checksums, long offset, ByteBuffer data, IoGuard.Io fill)
+    public static List<Side.Range> compare(Gate checksums, long offset, ByteBuffer data, IoAction<BlockException> fill)
             throws BlockException {
         long end = offset + data.remaining();
         long first = Math.ceilDiv(offset, BLOCK_BYTES);

@@ -6,6 +6,7 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.IoConsumer;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.checksum.ChecksumCache;
 import dev.lockstep.block.checksum.ChecksumDevice;
@@ -338,13 +339,8 @@ public final class NodeChecksums implements AutoCloseable {
         return Optional.ofNullable(warning);
     }
 
-    /// Work on the filter.
-    public interface Task {
-        void run(ChecksumDevice device) throws BlockException;
-    }
-
     /// Runs a task if there is a filter, and returns false if the task has failed. The disk stays in service then.
-    public boolean maintain(Task task) {
+    public boolean maintain(IoConsumer<ChecksumDevice, BlockException> task) {
         busy.acquireUninterruptibly();
         try {
             Open current = open;
@@ -354,7 +350,7 @@ public final class NodeChecksums implements AutoCloseable {
         }
     }
 
-    private boolean run(Task task, Open current) {
+    private boolean run(IoConsumer<ChecksumDevice, BlockException> task, Open current) {
         try {
             task.run(current.device);
             failing = false;

@@ -9,10 +9,10 @@ import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.Capabilities.Support;
 import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.IoAction;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.checksum.ChecksumDevice;
 import dev.lockstep.block.file.PageCache;
-import dev.lockstep.colo.disk.IoGuard;
 import dev.lockstep.colo.tracking.LocalDisk;
 import java.nio.ByteBuffer;
 import java.util.BitSet;
@@ -66,7 +66,7 @@ public final class ScrubDevice implements BlockDevice {
     /// Returns the device of a secondary.
     ///
     /// @param drain applies the writes that have been acknowledged and have not reached the disk
-    public static ScrubDevice ofSecondary(LocalDisk disk, IoGuard.Io drain) {
+    public static ScrubDevice ofSecondary(LocalDisk disk, IoAction<BlockException> drain) {
         return new ScrubDevice(disk.unreported(), disk.checksums(), (offset, target) -> {
             drain.run();
             return BlockChecksums.tryRead(disk.unreported(), offset, target);

@@ -1,6 +1,7 @@
 package dev.lockstep.colo.link;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.IoCall;
 import dev.lockstep.nbd.Deadline;
 import java.io.IOException;
 import java.time.Duration;
@@ -11,11 +12,6 @@ import java.util.concurrent.atomic.AtomicBoolean;
 /// delay the heartbeats, and every lost session needs another handshake. Thread-safe.
 public final class ConnectQueue {
     static final int TURNS_MAX = 8;
-
-    /// Opens connections.
-    public interface Attempt<T> {
-        T run() throws BlockException;
-    }
 
     /// Rejects an attempt that has become pointless while it waited.
     interface Check {
@@ -31,7 +27,7 @@ public final class ConnectQueue {
     }
 
     /// Waits for a turn, and runs an attempt.
-    <T> T run(Check afterWaiting, Attempt<T> attempt) throws BlockException {
+    <T> T run(Check afterWaiting, IoCall<T, BlockException> attempt) throws BlockException {
         boolean waits = turns.availablePermits() == 0;
         turns.acquireUninterruptibly();
         AtomicBoolean ended = new AtomicBoolean();

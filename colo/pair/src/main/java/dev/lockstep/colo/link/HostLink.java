@@ -1,6 +1,7 @@
 package dev.lockstep.colo.link;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.IoCall;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.colo.machine.Timing;
 import dev.lockstep.nbd.Address;
@@ -203,7 +204,7 @@ public final class HostLink {
     }
 
     /// Runs an attempt to connect to a peer's volume. If this process polls the peer's host, it waits for its turn.
-    public static <T> T inTurn(Peer peer, ConnectQueue.Attempt<T> attempt) throws BlockException {
+    public static <T> T inTurn(Peer peer, IoCall<T, BlockException> attempt) throws BlockException {
         HostLink link = LINKS.get(new Destination(peer.monitor(), peer.tls()));
         return link == null ? attempt.run() : link.connecting.run(() -> requireReachable(peer), attempt);
     }

@@ -4,6 +4,7 @@ import static dev.lockstep.colo.primary.PeerSessions.reason;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.IoAction;
 import dev.lockstep.block.checksum.BadBlock;
 import dev.lockstep.block.checksum.ChecksumFile;
 import dev.lockstep.block.filter.throttle.ThrottleGroup;
@@ -316,12 +317,8 @@ public final class PrimaryExecutor implements AutoCloseable {
         pair.localCopy.comparison.update(false, false);
     }
 
-    private interface Work {
-        void run() throws BlockException;
-    }
-
     /// Runs work that posts its own outcome, and posts a failure if it throws.
-    private void inBackground(long ticket, Work work) {
+    private void inBackground(long ticket, IoAction<BlockException> work) {
         Thread.ofVirtual().name("colo-action-" + ticket).start(() -> {
             try {
                 work.run();

@@ -7,6 +7,7 @@ import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.Capabilities.Support;
 import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.IoAction;
 import dev.lockstep.block.Pending;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.WriteFlag;
@@ -17,7 +18,6 @@ import dev.lockstep.block.file.Flusher;
 import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.quorum.QuorumEvent.Operation;
-import dev.lockstep.colo.disk.IoGuard;
 import dev.lockstep.colo.integrity.LocalCopy;
 import dev.lockstep.colo.machine.Acknowledgement;
 import dev.lockstep.colo.replication.AckPolicy.Policy;
@@ -128,7 +128,7 @@ public final class PairDevice implements BlockDevice, Abortable, Tracking.Flushe
     }
 
     /// Repeats a read of a bad block for as long as writes wait for a peer, which may have the block.
-    private void awaitingPeers(IoGuard.Io read) throws BlockException {
+    private void awaitingPeers(IoAction<BlockException> read) throws BlockException {
         for (long failedNanos = 0; ; ) {
             Policy tried = ackPolicy.policy();
             try {

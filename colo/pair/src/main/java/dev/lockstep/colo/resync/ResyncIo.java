@@ -5,6 +5,7 @@ import static dev.lockstep.block.checksum.ChecksumFile.BLOCK_BYTES;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.IoConsumer;
 import dev.lockstep.block.Pending;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.WriteFlag;
@@ -255,12 +256,7 @@ public final class ResyncIo {
         return true;
     }
 
-    /// A request on the peer alone.
-    private interface PeerRequest {
-        void run(Gate peer) throws BlockException;
-    }
-
-    private void onPeer(long offset, long length, PeerRequest request) throws BlockException {
+    private void onPeer(long offset, long length, IoConsumer<Gate, BlockException> request) throws BlockException {
         try {
             request.run(replica.gate);
         } catch (BlockException e) {

@@ -2,6 +2,7 @@ package dev.lockstep.colo.secondary;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.IoAction;
 import dev.lockstep.block.checksum.BadBlock;
 import dev.lockstep.block.filter.TrackingFilter;
 import java.nio.ByteBuffer;
@@ -22,10 +23,6 @@ final class ObservedDevice extends TrackingFilter {
 
         /// Called when a request has failed, before its caller receives the error.
         default void failed(BlockException cause) {}
-    }
-
-    private interface Request {
-        void run() throws BlockException;
     }
 
     private final Observer observer;
@@ -70,7 +67,7 @@ final class ObservedDevice extends TrackingFilter {
         }
     }
 
-    private void observe(Request request) throws BlockException {
+    private void observe(IoAction<BlockException> request) throws BlockException {
         try {
             request.run();
         } catch (BlockException e) {

@@ -4,6 +4,7 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.IoAction;
 import dev.lockstep.block.Pending;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.WriteRecord;
@@ -336,10 +337,6 @@ public final class PrimaryVolume implements Route, AutoCloseable {
         }
     }
 
-    private interface Request {
-        void run() throws BlockException;
-    }
-
     /// A disk whose errors wait for the state machine's reaction.
     private final class ServedDisk extends FilterDevice {
         ServedDisk(Gate disk) {
@@ -396,14 +393,14 @@ public final class PrimaryVolume implements Route, AutoCloseable {
             return extents;
         }
 
-        private void change(Set<WriteFlag> flags, Request request) throws BlockException {
+        private void change(Set<WriteFlag> flags, IoAction<BlockException> request) throws BlockException {
             run(request);
             if (flags.contains(WriteFlag.FUA)) {
                 awaitLossRecorded();
             }
         }
 
-        private void run(Request request) throws BlockException {
+        private void run(IoAction<BlockException> request) throws BlockException {
             try {
                 request.run();
             } catch (BlockException e) {
@@ -468,7 +465,7 @@ public final class PrimaryVolume implements Route, AutoCloseable {
             requireGeneration(generation);
         }
 
-        private void change(Request request) throws BlockException {
+        private void change(IoAction<BlockException> request) throws BlockException {
             if (!writable) {
                 throw new BlockException(Kind.READ_ONLY, "this channel is for reads; acquire the volume to write");
             }

@@ -1,7 +1,6 @@
 package dev.lockstep.colo.vm;
 
 import dev.lockstep.block.Closer;
-import dev.lockstep.colo.actor.Actor;
 import dev.lockstep.colo.machine.Order;
 import dev.lockstep.colo.node.SupervisedNode;
 import dev.lockstep.colo.vm.qemu.CheckpointParser;
@@ -10,6 +9,7 @@ import dev.lockstep.colo.vm.qemu.Flash;
 import dev.lockstep.colo.vm.qemu.StreamCursor;
 import dev.lockstep.colo.vm.qemu.Unsupported;
 import dev.lockstep.runtime.Notifier;
+import dev.lockstep.runtime.Task;
 import java.io.DataInputStream;
 import java.io.IOException;
 import java.net.UnixDomainSocketAddress;
@@ -40,7 +40,7 @@ final class Relay {
     private final Flash flash;
     private final SocketChannel qemu;
     private final Duration timeout;
-    private final Actor.Work pause;
+    private final Task.Action pause;
     private final AtomicLong returnMessages = new AtomicLong();
     private final Notifier changed = new Notifier();
 

@@ -1,7 +1,6 @@
 package dev.lockstep.colo.vm;
 
 import dev.lockstep.block.Closer;
-import dev.lockstep.colo.actor.Actor;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Order;
 import dev.lockstep.colo.machine.Timing;
@@ -15,6 +14,7 @@ import dev.lockstep.colo.vm.qemu.LocalState;
 import dev.lockstep.colo.vm.qemu.StreamCursor;
 import dev.lockstep.colo.vm.qemu.Unsupported;
 import dev.lockstep.runtime.Notifier;
+import dev.lockstep.runtime.Task;
 import java.io.BufferedInputStream;
 import java.io.DataInputStream;
 import java.io.EOFException;
@@ -280,7 +280,7 @@ final class Sender {
     }
 
     /// QEMU does not answer while it sends a large checkpoint. The supervisor detects a QEMU that hangs.
-    private static void tolerateTimeout(Actor.Work command) throws IOException, InterruptedException {
+    private static void tolerateTimeout(Task.Action command) throws IOException, InterruptedException {
         try {
             command.run();
         } catch (SocketTimeoutException _) {
@@ -415,7 +415,7 @@ final class Sender {
         }
     }
 
-    private void guard(Actor.Work work) {
+    private void guard(Task.Action work) {
         try {
             work.run();
         } catch (IOException | InterruptedException | RuntimeException e) {

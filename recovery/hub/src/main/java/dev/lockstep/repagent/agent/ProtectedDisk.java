@@ -152,7 +152,8 @@ final class ProtectedDisk extends FilterDevice implements Resizable, ReplicatedD
     }
 
     /// Makes a change. If the drive is full, the before-images of a resync are deleted and the change is repeated.
-    private void change(long offset, long length, BlockingChange blocking, ByteBuffer data) throws BlockException {
+    private void change(long offset, long length, IoAction<BlockException> blocking, ByteBuffer data)
+            throws BlockException {
         RoundSnapshot snapshot = volume.snapshot;
         try {
             changeOnce(offset, length, blocking, data);
@@ -164,14 +165,15 @@ final class ProtectedDisk extends FilterDevice implements Resizable, ReplicatedD
         }
     }
 
-    private void changeOnce(long offset, long length, BlockingChange blocking, ByteBuffer data) throws BlockException {
+    private void changeOnce(long offset, long length, IoAction<BlockException> blocking, ByteBuffer data)
+            throws BlockException {
         while (!tryChange(offset, length, blocking, data)) {
             volume.awaitTracked();
         }
     }
 
     /// Makes a change and returns true, unless the volume cannot track it.
-    private boolean tryChange(long offset, long length, BlockingChange blocking, ByteBuffer data)
+    private boolean tryChange(long offset, long length, IoAction<BlockException> blocking, ByteBuffer data)
             throws BlockException {
         try (Hold _ = volume.ranges.exclusive(offset, length)) {
             checkWritable();
@@ -204,7 +206,7 @@ final class ProtectedDisk extends FilterDevice implements Resizable, ReplicatedD
 
     /// Makes a change that ends in a part of a grown disk that the volume does not cover yet. That part
     /// will be marked as a whole, so only the start of the change is tracked.
-    private void changeNewPart(long offset, BlockingChange blocking) throws BlockException {
+    private void changeNewPart(long offset, IoAction<BlockException> blocking) throws BlockException {
         if (offset < volume.size) {
             outgoing.markStale(volume, offset, volume.size - offset);
         }
@@ -226,11 +228,6 @@ final class ProtectedDisk extends FilterDevice implements Resizable, ReplicatedD
                     && (snapshot == null || snapshot.isPreserved(offset, length))
                     && report(offset, length, () -> super.writeNow(offset, source), source.duplicate());
         }
-    }
-
-    /// A blocking change of the disk.
-    private interface BlockingChange {
-        void run() throws BlockException;
     }
 
     /// A change of the disk that returns whether it was made.

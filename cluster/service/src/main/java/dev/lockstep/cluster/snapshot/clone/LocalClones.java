@@ -3,6 +3,7 @@ package dev.lockstep.cluster.snapshot.clone;
 import dev.lockstep.backup.Delta;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.IoAction;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.VolumeRecord;
@@ -102,7 +103,7 @@ public final class LocalClones implements ReplicaOverlays, AutoCloseable {
     }
 
     @Override
-    public void stop(String volume, Stop replica) throws IOException {
+    public void stop(String volume, IoAction<IOException> replica) throws IOException {
         LocalClone clone = running.remove(volume);
         if (clone == null) {
             replica.run();

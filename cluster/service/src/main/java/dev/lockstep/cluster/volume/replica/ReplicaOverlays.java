@@ -1,6 +1,7 @@
 package dev.lockstep.cluster.volume.replica;
 
 import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.IoAction;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.pool.Pool;
@@ -13,10 +14,6 @@ import java.util.function.UnaryOperator;
 /// The overlays through which this host's replicas of clones read the data that they have not copied yet. A replica
 /// of any other volume has none. Implementations are thread-safe.
 public interface ReplicaOverlays {
-    /// Stops a replica.
-    interface Stop {
-        void run() throws IOException;
-    }
 
     /// Returns the IDs of the volumes from which overlays read.
     Set<String> sources(Catalog catalog);
@@ -40,5 +37,5 @@ public interface ReplicaOverlays {
     void check(VolumeRecord volume) throws IOException;
 
     /// Stops the replica of a volume, and closes its overlay if it has one.
-    void stop(String volume, Stop replica) throws IOException;
+    void stop(String volume, IoAction<IOException> replica) throws IOException;
 }

@@ -1,8 +1,8 @@
 package dev.lockstep.colo.vm.qemu;
 
-import dev.lockstep.colo.actor.Actor;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpException;
+import dev.lockstep.runtime.Task;
 import java.io.IOException;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -78,7 +78,7 @@ public record QemuMigration(Qemu qemu, Duration interval) {
     }
 
     /// Returns what pauses a standby guest after it has loaded a checkpoint. Its work would be discarded.
-    public Actor.Work standbyPause() throws IOException, InterruptedException {
+    public Task.Action standbyPause() throws IOException, InterruptedException {
         return isEmulated() ? this::dropTranslatedCode : () -> qemu.execute("stop");
     }
 

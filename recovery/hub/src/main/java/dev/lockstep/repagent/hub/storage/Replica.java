@@ -4,6 +4,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.IoAction;
 import dev.lockstep.block.file.Flusher;
 import dev.lockstep.block.journal.Damage;
 import dev.lockstep.block.journal.OpenSegment;
@@ -156,18 +157,14 @@ public final class Replica {
                 : new Damage(found.file(), "%s. %s %s".formatted(found.problem(), affected, effect));
     }
 
-    interface StorageAction {
-        void store() throws IOException;
-    }
-
-    void retryWhenFull(StorageAction action) throws IOException {
+    void retryWhenFull(IoAction<IOException> action) throws IOException {
         retryWhenFull(0, action);
     }
 
-    private void retryWhenFull(long bytes, StorageAction action) throws IOException {
+    private void retryWhenFull(long bytes, IoAction<IOException> action) throws IOException {
         while (true) {
             try {
-                action.store();
+                action.run();
                 return;
             } catch (BlockException e) {
                 // Free space does not bring back what a failed sync has lost.

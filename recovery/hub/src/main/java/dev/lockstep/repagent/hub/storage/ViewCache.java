@@ -1,5 +1,6 @@
 package dev.lockstep.repagent.hub.storage;
 
+import dev.lockstep.block.IoCall;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.journal.PointInTimeView;
 import dev.lockstep.nbd.Export;
@@ -22,12 +23,6 @@ public final class ViewCache {
     /// How long an unused view stays open. A client whose connection was cut can reconnect within this time and
     /// continue to read the same recovery point.
     private static final Duration UNUSED_MAX = Duration.ofSeconds(30);
-
-    /// Opens a new view.
-    @FunctionalInterface
-    public interface ViewFactory {
-        PointInTimeView make() throws IOException;
-    }
 
     /// After this time a new client gets a new view, unless the old one is in use or a client of it may
     /// reconnect.
@@ -58,7 +53,8 @@ public final class ViewCache {
     }
 
     /// Returns the export for a name, opening a view if necessary.
-    public Export get(String name, ExportClients clients, ViewFactory factory) throws IOException {
+    public Export get(String name, ExportClients clients, IoCall<PointInTimeView, IOException> factory)
+            throws IOException {
         lock.lock();
         try {
             Instant now = clock.instant();
@@ -71,7 +67,7 @@ public final class ViewCache {
                 known = null;
             }
             if (known == null) {
-                PointInTimeView disk = factory.make();
+                PointInTimeView disk = factory.run();
                 known = new View(
                         disk, new Export(name, disk.description(), new Gate(disk)), now, now, Instant.MIN, Instant.MIN);
             }

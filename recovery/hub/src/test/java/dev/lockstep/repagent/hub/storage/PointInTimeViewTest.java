@@ -8,6 +8,7 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.IoCall;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.file.FileContents;
@@ -270,7 +271,7 @@ class PointInTimeViewTest {
         AtomicReference<Instant> now = new AtomicReference<>(NOON);
         Client client = new Client(new AtomicBoolean(true));
         ViewCache views = new ViewCache(now::get);
-        ViewCache.ViewFactory factory =
+        IoCall<PointInTimeView, IOException> factory =
                 () -> replica.view("past", 0, SIZE, replica.journal().segments().getLast());
         Export first = views.get("vm1/V1", client, factory);
         for (int second = 0; second < 20; second++) {
