@@ -96,12 +96,6 @@ public final class Restorer {
         }
     }
 
-    /// Restores a disk to an open disk, without reports of its progress.
-    public static void restore(Repository repository, Manifest.Disk disk, BlockDevice device, boolean overwrite)
-            throws IOException, InterruptedException {
-        restore(repository, disk, device, overwrite, _ -> {});
-    }
-
     /// Restores a disk to an export, unless the export's clients would get cipher text or noise, or lose their
     /// encryption.
     ///

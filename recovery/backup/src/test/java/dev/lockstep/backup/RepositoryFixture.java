@@ -127,7 +127,7 @@ abstract class RepositoryFixture {
         for (Manifest.Backup backup : repository.manifest().backups()) {
             Manifest.Disk disk = backup.disks().getFirst();
             try (MemoryDevice target = new MemoryDevice(disk.sizeBytes())) {
-                Restorer.restore(repository, disk, target, false);
+                Restorer.restore(repository, disk, target, false, _ -> {});
                 ByteBuffer restored = ByteBuffer.allocate((int) disk.sizeBytes());
                 target.read(0, restored);
                 assertArrayEquals(expected.get(backup.id()), restored.array(), disk.file());

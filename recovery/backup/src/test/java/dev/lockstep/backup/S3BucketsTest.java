@@ -264,7 +264,8 @@ class S3BucketsTest extends RepositoryFixture {
         try (Repository repository = open(Repository.Access.READ);
                 BlockDevice export = device(new byte[disk.length])) {
             Manifest.Disk damaged = repository.manifest().heads().getFirst();
-            assertError("does not match its checksum", () -> Restorer.restore(repository, damaged, export, false));
+            assertError(
+                    "does not match its checksum", () -> Restorer.restore(repository, damaged, export, false, _ -> {}));
             assertEquals(0, Delta.nonZeroBytes(new Gate(export)));
         }
     }
@@ -293,7 +294,7 @@ class S3BucketsTest extends RepositoryFixture {
                 Manifest.Disk head = repository.manifest().heads().getFirst();
                 assertError(
                         "000001-a.qcow2 does not match its checksum",
-                        () -> Restorer.restore(repository, head, export, false));
+                        () -> Restorer.restore(repository, head, export, false, _ -> {}));
                 assertEquals(0, Delta.nonZeroBytes(new Gate(export)));
             }
         }
@@ -314,7 +315,7 @@ class S3BucketsTest extends RepositoryFixture {
         try (Repository repository = open(Repository.Access.READ);
                 BlockDevice export = device(new byte[disk.length])) {
             Manifest.Disk head = repository.manifest().heads().getFirst();
-            assertError("does not unlock", () -> Restorer.restore(repository, head, export, false));
+            assertError("does not unlock", () -> Restorer.restore(repository, head, export, false, _ -> {}));
         }
     }
 

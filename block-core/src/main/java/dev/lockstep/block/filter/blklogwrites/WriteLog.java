@@ -79,7 +79,7 @@ final class WriteLog {
         }
     }
 
-    /// Executes a flush and logs it.
+    /// Executes a flush of the disk and logs it. Nothing else is logged meanwhile.
     void flush(IoAction<BlockException> flush) throws BlockException {
         lock.lock();
         try {

@@ -79,7 +79,7 @@ class SimulatedFilesTest {
                 assertEquals(
                         List.of(2, 3), kept.stream().map(Manifest.Backup::id).toList());
                 BlockDevice restored = new MemoryDevice(SIZE);
-                Restorer.restore(repository, kept.getLast().disks().getFirst(), restored, false);
+                Restorer.restore(repository, kept.getLast().disks().getFirst(), restored, false, _ -> {});
                 assertEquals(content(disk), content(restored));
             }
             // Each step of the simulator advances its clock.

@@ -132,17 +132,6 @@ public final class NbdServerExtension implements BeforeEachCallback, AfterEachCa
                 new Setup(setup.disks, Set.of(these), setup.faults, setup.unixSocket, setup.forgiving));
     }
 
-    /// Injects a fault in each test, in the syntax of [ServerFault#parse].
-    public NbdServerExtension withFault(String fault) {
-        return new NbdServerExtension(new Setup(
-                setup.disks,
-                setup.degradations,
-                Stream.concat(setup.faults.stream(), Stream.of(ServerFault.parse(fault)))
-                        .toList(),
-                setup.unixSocket,
-                setup.forgiving));
-    }
-
     /// Listens on a Unix socket instead of TCP.
     public NbdServerExtension overUnixSocket() {
         return new NbdServerExtension(new Setup(setup.disks, setup.degradations, setup.faults, true, setup.forgiving));

@@ -74,11 +74,6 @@ public final class TestServer {
         return new NbdUri(address, export);
     }
 
-    /// Returns the underlying server.
-    public NbdServer server() {
-        return server;
-    }
-
     /// Reads an export's disk directly, bypassing the server and its faults.
     public byte[] bytes(String export, long offset, int length) throws BlockException {
         BlockDevice disk = disks.get(export);

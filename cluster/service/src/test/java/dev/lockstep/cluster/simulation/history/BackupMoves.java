@@ -197,7 +197,7 @@ record BackupMoves(Operator operator, Ledger ledger, SnapshotMoves snapshots, Fa
                         boolean intact = !hasDamagedImage(location(subject), repository.manifest(), disk);
                         if (intact && source.isPresent() && Ledger.holdsBlocks(disk.name())) {
                             BlockDevice restored = new MemoryDevice(disk.sizeBytes());
-                            Restorer.restore(repository, disk, restored, false);
+                            Restorer.restore(repository, disk, restored, false, _ -> {});
                             source.get()
                                     .contents
                                     .check(restored, "backup %d of %s".formatted(backup.id(), disk.name()));
