@@ -162,7 +162,6 @@ public final class Daemon implements Closeable {
                         exports.commands(),
                         List.of(Command.action(
                                 "nbd-server-start",
-                                "Starts the NBD server.",
                                 ServerDescription.Legacy.class,
                                 legacy -> legacy.description().start(server, objects))),
                         bitmaps.commands(),

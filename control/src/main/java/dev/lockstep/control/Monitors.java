@@ -74,11 +74,8 @@ public final class Monitors {
     /// Returns the commands that query character devices.
     static List<Command<?>> commands(Map<String, ObjectNode> descriptions) {
         return List.of(
-                Command.query(
-                        "query-chardev",
-                        "Lists the character devices.",
-                        _ -> Json.array().addAll(descriptions.values())),
-                Command.query("query-chardev-backends", "Lists the supported character device backends.", _ -> {
+                Command.query("query-chardev", _ -> Json.array().addAll(descriptions.values())),
+                Command.query("query-chardev-backends", _ -> {
                     ArrayNode all = Json.array();
                     for (Backend backend : Backend.values()) {
                         all.addObject().put("name", JobCommands.name(backend));

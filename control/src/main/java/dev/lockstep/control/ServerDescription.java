@@ -22,19 +22,11 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @param addr the address to listen on
 public record ServerDescription(
-        @Argument("The address to listen on.") Where addr,
-
-        @Argument("The ID of the TLS credentials. Makes TLS mandatory.") @Nullable
-        String tlsCreds,
-
-        @Argument("The ID of an authorization object that clients must pass.") @Nullable
-        String tlsAuthz,
-
-        @Argument(value = "The maximum number of clients; 0 for no limit.", otherwise = "0")
-        long maxConnections,
-
-        @Argument(value = "The time limit for a client's handshake; 0 for no limit.", otherwise = "10")
-        long handshakeMaxSeconds,
+        Where addr,
+        @Nullable String tlsCreds,
+        @Nullable String tlsAuthz,
+        @Argument(otherwise = "0") long maxConnections,
+        @Argument(otherwise = "10") long handshakeMaxSeconds,
 
         @Argument(
                 "The networks from which TCP clients may connect, each ADDRESS or ADDRESS/BITS. Default: all, if the address has a host.")
@@ -93,33 +85,20 @@ public record ServerDescription(
 
     /// An address. Its type determines which members are required.
     record Where(
-            @Argument("The address type.") Kind type,
-
-            @Argument("For `unix`: the socket path.") @Nullable
-            String path,
+            Kind type,
+            @Nullable String path,
 
             @Argument(
                     "For `inet`: the host name or IP address. If it is empty, only the daemon's user and root are admitted, unless `allow-from` is given or TLS verifies the clients.")
             @Nullable
             String host,
 
-            @Argument("For `inet`: the port; 0 selects a free one.") @Nullable
-            String port,
-
-            @Argument("For `fd`: a listening socket, by descriptor number or getfd name.") @Nullable
-            String str,
-
-            @Argument("For `inet`: the last port to try if `port` is in use.") @Nullable
-            Long to,
-
-            @Argument("For `inet`: whether to use IPv4. Default: either family.") @Nullable
-            Boolean ipv4,
-
-            @Argument("For `inet`: whether to use IPv6. Default: either family.") @Nullable
-            Boolean ipv6,
-
-            @Argument("For `inet`: whether `host` is an IP address, which is not resolved.") @Nullable
-            Boolean numeric) {
+            @Nullable String port,
+            @Nullable String str,
+            @Nullable Long to,
+            @Nullable Boolean ipv4,
+            @Nullable Boolean ipv6,
+            @Nullable Boolean numeric) {
         /// Returns the candidate addresses of a type other than `fd`.
         ListeningPlaces places() {
             return switch (type) {
@@ -166,19 +145,11 @@ public record ServerDescription(
 
     /// Arguments of `nbd-server-start`.
     record Legacy(
-            @Argument("The address to listen on.") LegacyWhere addr,
-
-            @Argument("The ID of the TLS credentials. Makes TLS mandatory.") @Nullable
-            String tlsCreds,
-
-            @Argument("The ID of an authorization object that clients must pass.") @Nullable
-            String tlsAuthz,
-
-            @Argument(value = "The maximum number of clients; 0 for no limit.", otherwise = "0")
-            long maxConnections,
-
-            @Argument(value = "The time limit for a client's handshake; 0 for no limit.", otherwise = "10")
-            long handshakeMaxSeconds,
+            LegacyWhere addr,
+            @Nullable String tlsCreds,
+            @Nullable String tlsAuthz,
+            @Argument(otherwise = "0") long maxConnections,
+            @Argument(otherwise = "10") long handshakeMaxSeconds,
 
             @Argument(
                     "The networks from which TCP clients may connect, each ADDRESS or ADDRESS/BITS. Default: all, if the address has a host.")
@@ -206,35 +177,21 @@ public record ServerDescription(
     }
 
     /// QEMU's `SocketAddressLegacy`.
-    record LegacyWhere(
-            @Argument("The address type.") Kind type,
-            @Argument("The address.") Data data) {}
+    record LegacyWhere(Kind type, Data data) {}
 
     /// The members of a legacy address.
     record Data(
-            @Argument("For `unix`: the socket path.") @Nullable
-            String path,
+            @Nullable String path,
 
             @Argument(
                     "For `inet`: the host name or IP address. If it is empty, only the daemon's user and root are admitted, unless `allow-from` is given or TLS verifies the clients.")
             @Nullable
             String host,
 
-            @Argument("For `inet`: the port; 0 selects a free one.") @Nullable
-            String port,
-
-            @Argument("For `fd`: a listening socket, by descriptor number or getfd name.") @Nullable
-            String str,
-
-            @Argument("For `inet`: the last port to try if `port` is in use.") @Nullable
-            Long to,
-
-            @Argument("For `inet`: whether to use IPv4. Default: either family.") @Nullable
-            Boolean ipv4,
-
-            @Argument("For `inet`: whether to use IPv6. Default: either family.") @Nullable
-            Boolean ipv6,
-
-            @Argument("For `inet`: whether `host` is an IP address, which is not resolved.") @Nullable
-            Boolean numeric) {}
+            @Nullable String port,
+            @Nullable String str,
+            @Nullable Long to,
+            @Nullable Boolean ipv4,
+            @Nullable Boolean ipv6,
+            @Nullable Boolean numeric) {}
 }

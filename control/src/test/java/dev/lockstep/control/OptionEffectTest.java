@@ -11,7 +11,6 @@ import dev.lockstep.block.Slow;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
 import dev.lockstep.control.blockjob.BlockdevCreate;
-import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.ArgumentRecord;
 import dev.lockstep.control.job.JobCommands;
 import dev.lockstep.qmp.Json;
@@ -24,9 +23,13 @@ import java.lang.classfile.CodeElement;
 import java.lang.classfile.CodeModel;
 import java.lang.classfile.MethodModel;
 import java.lang.classfile.Opcode;
+import java.lang.classfile.constantpool.ClassEntry;
+import java.lang.classfile.instruction.ConstantInstruction.LoadConstantInstruction;
 import java.lang.classfile.instruction.FieldInstruction;
 import java.lang.classfile.instruction.InvokeInstruction;
+import java.lang.reflect.ParameterizedType;
 import java.lang.reflect.RecordComponent;
+import java.lang.reflect.Type;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
@@ -234,7 +237,7 @@ class OptionEffectTest extends DaemonFixture {
                 "{'job-id': 'j', 'device': 'empty', 'sync': 'full', 'target': 'thin', 'discard-source': true}");
     }
 
-    /// The schema is generated from the records that have [Argument] components.
+    /// The schema is generated from the records that the declarations of commands name, and those within them.
     @Test
     void every_argument_of_every_command_is_read_by_the_code() throws Exception {
         Path classes = Path.of(
@@ -246,10 +249,12 @@ class OptionEffectTest extends DaemonFixture {
                     files.filter(each -> each.toString().endsWith(".class")).toList()) {
                 ClassModel model = ClassFile.of().parse(file);
                 model.methods().forEach(method -> addReads(method, read));
-                addArguments(model.thisClass().asInternalName(), declared);
+                for (Class<?> literal : classLiterals(model)) {
+                    addArguments(literal, declared);
+                }
             }
         }
-        assertTrue(declared.size() > 100, declared::toString);
+        assertTrue(declared.size() > 200, declared::toString);
         declared.removeAll(read);
         assertEquals(
                 UNREAD,
@@ -258,15 +263,37 @@ class OptionEffectTest extends DaemonFixture {
                         .collect(Collectors.toSet()));
     }
 
-    private static void addArguments(String type, Set<String> declared) throws ClassNotFoundException {
-        RecordComponent[] components = Class.forName(type.replace('/', '.'), false, Daemon.class.getClassLoader())
-                .getRecordComponents();
-        // A record with `all` passes the whole object to a driver, which rejects what it does not read.
-        if (components != null
-                && Stream.of(components).noneMatch(each -> each.getName().equals("all"))) {
-            Stream.of(components)
-                    .filter(each -> each.isAnnotationPresent(Argument.class))
-                    .forEach(each -> declared.add(type + "." + each.getName()));
+    private static List<Class<?>> classLiterals(ClassModel model) throws ReflectiveOperationException {
+        List<Class<?>> literals = new ArrayList<>();
+        for (MethodModel method : model.methods()) {
+            for (CodeElement element : method.code().map(CodeModel::elementList).orElse(List.of())) {
+                if (element instanceof LoadConstantInstruction load
+                        && load.constantEntry() instanceof ClassEntry type
+                        && type.asInternalName().startsWith("dev/lockstep/control/")) {
+                    literals.add(Class.forName(
+                            type.asInternalName().replace('/', '.'), false, Daemon.class.getClassLoader()));
+                }
+            }
+        }
+        return literals;
+    }
+
+    private static void addArguments(Type type, Set<String> declared) {
+        if (type instanceof ParameterizedType list) {
+            addArguments(list.getActualTypeArguments()[0], declared);
+        } else if (type instanceof Class<?> record
+                && record.isRecord()
+                && record.getName().startsWith("dev.lockstep.control.")) {
+            RecordComponent[] components = record.getRecordComponents();
+            // A record with `all` passes the whole object to a driver, which rejects what it does not read.
+            boolean isPassedOn =
+                    Stream.of(components).anyMatch(each -> each.getName().equals("all"));
+            for (RecordComponent each : components) {
+                if (!isPassedOn) {
+                    declared.add(record.getName().replace('.', '/') + "." + each.getName());
+                }
+                addArguments(each.getGenericType(), declared);
+            }
         }
     }
 

@@ -38,32 +38,17 @@ public final class BitmapActions {
 
     /// Arguments of `block-dirty-bitmap-add`.
     record Addition(
-            @Argument("The node.") String node,
-            @Argument("The bitmap's name.") String name,
-
-            @Argument("Bytes per bit: a power of two, at least 512. By default the image's cluster size,"
-                    + " clamped to 4 to 64 KiB.")
-            @Nullable
-            Long granularity,
-
-            @Argument(value = "Whether the bitmap is stored when the node is closed.", otherwise = "false")
-            boolean persistent,
-
-            @Argument(value = "Whether the bitmap starts disabled.", otherwise = "false")
-            boolean disabled) {}
+            String node,
+            String name,
+            @Nullable Long granularity,
+            @Argument(otherwise = "false") boolean persistent,
+            @Argument(otherwise = "false") boolean disabled) {}
 
     /// Names a bitmap.
-    record Named(
-            @Argument("The node.") String node,
-            @Argument("The bitmap.") String name) {}
+    record Named(String node, String name) {}
 
     /// Arguments of `block-dirty-bitmap-merge`.
-    record Merge(
-            @Argument("The node.") String node,
-            @Argument("The destination bitmap.") String target,
-
-            @Argument("The source bitmaps, of this node or of others.")
-            List<MergedBitmap> bitmaps) {}
+    record Merge(String node, String target, List<MergedBitmap> bitmaps) {}
 
     /// An edit of one bitmap.
     private interface NamedEdit {
@@ -75,16 +60,11 @@ public final class BitmapActions {
     }
 
     public List<Command<?>> commands() {
-        return List.of(new Command<>(
-                "x-debug-block-dirty-bitmap-sha256",
-                "Returns the SHA-256 hash of a bitmap's content.",
-                Named.class,
-                asked -> {
-                    Node node = names.node(asked.node(), asked.node());
-                    ClusterBitmap bits =
-                            BitmapName.of(node.bitmaps(), asked.name()).bits();
-                    return Json.object().put("sha256", hash(bits));
-                }));
+        return List.of(new Command<>("x-debug-block-dirty-bitmap-sha256", Named.class, asked -> {
+            Node node = names.node(asked.node(), asked.node());
+            ClusterBitmap bits = BitmapName.of(node.bitmaps(), asked.name()).bits();
+            return Json.object().put("sha256", hash(bits));
+        }));
     }
 
     public List<ActionKind<?>> actions() {

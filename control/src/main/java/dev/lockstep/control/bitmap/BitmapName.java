@@ -3,7 +3,6 @@ package dev.lockstep.control.bitmap;
 import dev.lockstep.block.bitmap.DirtyBitmap;
 import dev.lockstep.block.bitmap.DirtyBitmaps;
 import dev.lockstep.block.graph.Node;
-import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.TextFor;
 import dev.lockstep.control.lookup.Names;
 import dev.lockstep.qmp.QmpException;
@@ -12,11 +11,8 @@ import org.jspecify.annotations.Nullable;
 /// A reference to a dirty bitmap, possibly of another node. A plain name refers to the command's own node.
 @SuppressWarnings("InvalidBlockTag")
 @TextFor("name")
-public record BitmapName(
-        @Argument("The bitmap's node; by default that of the command.") @Nullable
-        String node,
+public record BitmapName(@Nullable String node, String name) {
 
-        @Argument("The bitmap.") String name) {
     /// The node that owns the bitmap.
     public Node owner(Names names, Node own) throws QmpException {
         return node == null ? own : names.node(node, node);

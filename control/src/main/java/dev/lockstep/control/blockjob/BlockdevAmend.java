@@ -33,29 +33,14 @@ public record BlockdevAmend(Names names, NodeCommands nodes, JobCommands jobs, U
             String jobId,
 
             @Argument("The image.") String nodeName,
-            @Argument("The changes.") AmendedImage options,
-
-            @Argument(
-                    value = "Allows overwriting a key slot, and removing the last passphrase, which makes the data"
-                            + " unrecoverable.",
-                    otherwise = "false")
-            boolean force) {}
+            AmendedImage options,
+            @Argument(otherwise = "false") boolean force) {}
 
     /// The changes to an image.
-    record AmendedImage(
-            @Argument("`luks` or `qcow2`. The other members are those of `lockstep img amend`: `state`,"
-                    + " `new-secret`, `old-secret`, `keyslot` and `iter-time`, for qcow2 inside `encrypt`."
-                    + " `secret` unlocks the image if the secret that opened it is no longer valid.")
-            String driver,
-
-            Options all) {}
+    record AmendedImage(String driver, Options all) {}
 
     public Command<?> command() {
-        return Command.action(
-                "x-blockdev-amend",
-                "Starts a job that adds or removes a passphrase of an encrypted image in use.",
-                Amending.class,
-                this::amend);
+        return Command.action("x-blockdev-amend", Amending.class, this::amend);
     }
 
     private void amend(Amending asked) throws IOException {

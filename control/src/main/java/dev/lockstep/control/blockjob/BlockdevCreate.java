@@ -98,7 +98,6 @@ public final class BlockdevCreate {
             @Argument("The job ID. The job remains until `job-dismiss`.")
             String jobId,
 
-            @Argument("The image to create. An option of another driver is rejected.")
             CreateOptions options,
 
             @Argument(value = TargetConsent.FORCE, otherwise = "false")
@@ -107,109 +106,44 @@ public final class BlockdevCreate {
     /// The options of all drivers. The components define the schema; most values are read from `all`.
     public record CreateOptions(
             @Argument("The format or protocol.") Format driver,
-            @Argument("The virtual size in bytes.") long size,
-
-            @Argument("`file`: the file name.") @Nullable String filename,
-
-            @Argument("`gluster`, `rbd`: the options that open the volume.") @Nullable
-            JsonNode location,
-
-            @Argument("Formats: the node that receives the image, by name or as a definition.") @Nullable
-            JsonNode file,
-
-            @Argument("`file`, `gluster`, `rbd`, `luks`, `qcow2`, `vdi`: how space is allocated in advance.") @Nullable
-            Preallocation preallocation,
-
-            @Argument("`file`: turns off copy-on-write in the host file system (btrfs).") @Nullable
-            Boolean nocow,
-
-            @Argument("`file`: the extent size hint for the host file system (XFS), in bytes.") @Nullable
-            Long extentSizeHint,
-
-            @Argument("`qcow2`, `qed`, `qcow`, `vmdk`: the backing file name to record.") @Nullable
-            String backingFile,
-
-            @Argument("`qcow2`, `qed`: the format of the backing file.") @Nullable
-            String backingFmt,
-
-            @Argument("`qcow2`, `qed`, `parallels`, `rbd`: the cluster size in bytes.") @Nullable
-            Long clusterSize,
-
-            @Argument("`qcow2`: the version; `v3` by default.") @Nullable
-            Version version,
-
-            @Argument("`qcow2`: the node that becomes the external data file.") @Nullable
-            JsonNode dataFile,
-
-            @Argument("`qcow2`: whether the data file stays valid as a raw image.") @Nullable
-            Boolean dataFileRaw,
-
-            @Argument("`qcow2`: whether clusters have subclusters.") @Nullable
-            Boolean extendedL2,
-
-            @Argument("`qcow2`: whether refcount updates may be delayed.") @Nullable
-            Boolean lazyRefcounts,
-
-            @Argument("`qcow2`: the width of a refcount; 16 by default.") @Nullable
-            Long refcountBits,
-
-            @Argument("`qcow2`: `zlib` by default.") @Nullable
-            Compression compressionType,
-
-            @Argument("`qed`: the size of a table in clusters.") @Nullable
-            Long tableSize,
+            long size,
+            @Nullable String filename,
+            @Nullable JsonNode location,
+            @Nullable JsonNode file,
+            @Nullable Preallocation preallocation,
+            @Nullable Boolean nocow,
+            @Nullable Long extentSizeHint,
+            @Nullable String backingFile,
+            @Nullable String backingFmt,
+            @Nullable Long clusterSize,
+            @Nullable Version version,
+            @Nullable JsonNode dataFile,
+            @Nullable Boolean dataFileRaw,
+            @Nullable Boolean extendedL2,
+            @Nullable Boolean lazyRefcounts,
+            @Nullable Long refcountBits,
+            @Nullable Compression compressionType,
+            @Nullable Long tableSize,
 
             @Argument("`vpc`, `vhdx`, `vmdk`: as for `img create`; only single-file subformats.") @Nullable
             String subformat,
 
-            @Argument("`vpc`: keeps the exact size even if no geometry matches it.") @Nullable
-            Boolean forceSize,
-
-            @Argument("`vhdx`: the log size in bytes.") @Nullable
-            Long logSize,
-
-            @Argument("`vhdx`: the block size in bytes.") @Nullable
-            Long blockSize,
-
-            @Argument("`vhdx`: marks the blocks of a dynamic image as zero instead of not present.") @Nullable
-            Boolean blockStateZero,
-
-            @Argument("`vmdk`: `ide` by default.") @Nullable String adapterType,
-
-            @Argument("`vmdk`: the virtual hardware version.") @Nullable
-            String hwversion,
-
-            @Argument("`vmdk`: the guest tools version.") @Nullable
-            String toolsversion,
-
-            @Argument("`vmdk`: enables zeroed-grain table entries.") @Nullable
-            Boolean zeroedGrain,
-
-            @Argument(
-                    "`qcow2`, `rbd`: encrypts the image. Has `format` and `key-secret`, and for `qcow2` the options of `luks`.")
-            @Nullable
-            JsonNode encrypt,
-
-            @Argument("`luks`: the ID of the secret that holds the passphrase.") @Nullable
-            String keySecret,
-
-            @Argument("`luks`: `aes-256` by default.") @Nullable
-            String cipherAlg,
-
-            @Argument("`luks`: `xts` by default.") @Nullable String cipherMode,
-
-            @Argument("`luks`: `plain64` by default.") @Nullable
-            String ivgenAlg,
-
-            @Argument("`luks`: the hash for `essiv`.") @Nullable
-            String ivgenHashAlg,
-
-            @Argument("`luks`: the hash for key derivation; `sha256` by default.") @Nullable
-            String hashAlg,
-
-            @Argument("`luks`: the time for key derivation in milliseconds.") @Nullable
-            Long iterTime,
-
+            @Nullable Boolean forceSize,
+            @Nullable Long logSize,
+            @Nullable Long blockSize,
+            @Nullable Boolean blockStateZero,
+            @Nullable String adapterType,
+            @Nullable String hwversion,
+            @Nullable String toolsversion,
+            @Nullable Boolean zeroedGrain,
+            @Nullable JsonNode encrypt,
+            @Nullable String keySecret,
+            @Nullable String cipherAlg,
+            @Nullable String cipherMode,
+            @Nullable String ivgenAlg,
+            @Nullable String ivgenHashAlg,
+            @Nullable String hashAlg,
+            @Nullable Long iterTime,
             Options all) {
         private void check() throws QmpException {
             List<String> known = driver.options();
@@ -283,8 +217,7 @@ public final class BlockdevCreate {
     }
 
     public Command<?> command() {
-        return Command.action(
-                "blockdev-create", "Starts a job that creates a file or formats a node.", Creation.class, this::create);
+        return Command.action("blockdev-create", Creation.class, this::create);
     }
 
     private void create(Creation asked) throws QmpException {

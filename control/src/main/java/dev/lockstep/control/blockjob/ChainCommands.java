@@ -63,38 +63,19 @@ public final class ChainCommands {
 
     /// How the new backing image is recorded in the header of the image above it.
     record BackingName(
-            @Argument("The backing file name to record. By default it is derived from the base node.") @Nullable
-            String backingFile,
-
-            @Argument(
-                    value =
-                            "Whether a base without a format node is recorded as `raw` rather than as its protocol, such as `file`.",
-                    otherwise = "true")
-            boolean backingMaskProtocol) {}
+            @Nullable String backingFile,
+            @Argument(otherwise = "true") boolean backingMaskProtocol) {}
 
     /// Arguments of `block-stream`.
     record Stream(
             @Base JobArguments job,
-
-            @Argument("The image that receives the data: an export or a node.")
             String device,
-
-            @Argument("The file name of the base, which is not copied. Without a base the whole chain is" + " copied.")
-            @Nullable
-            String base,
-
-            @Argument("The base node, which is not copied.") @Nullable
-            String baseNode,
-
+            @Nullable String base,
+            @Nullable String baseNode,
             @Base BackingName backing,
-
-            @Argument("The lowest node to copy.") @Nullable String bottom,
-
-            @Argument(value = "The reaction to an I/O error.", otherwise = "\"report\"")
-            OnError onError,
-
-            @Argument("The node name of the job's filter.") @Nullable
-            String filterNodeName,
+            @Nullable String bottom,
+            @Argument(otherwise = "\"report\"") OnError onError,
+            @Nullable String filterNodeName,
 
             @Argument(value = TargetConsent.DECRYPT, otherwise = "false")
             boolean decrypt) {}
@@ -102,29 +83,14 @@ public final class ChainCommands {
     /// Arguments of `block-commit`.
     record Commit(
             @Base JobArguments job,
-
-            @Argument("The image at the top of the chain: an export, or a node.")
             String device,
-
-            @Argument("The node that receives the data; by default the lowest image.") @Nullable
-            String baseNode,
-
-            @Argument("An alternative to the previous argument: the image's file name.") @Nullable
-            String base,
-
-            @Argument("The highest node to commit; by default the device.") @Nullable
-            String topNode,
-
-            @Argument("An alternative to the previous argument: the image's file name.") @Nullable
-            String top,
-
+            @Nullable String baseNode,
+            @Nullable String base,
+            @Nullable String topNode,
+            @Nullable String top,
             @Base BackingName backing,
-
-            @Argument(value = "The reaction to an I/O error.", otherwise = "\"report\"")
-            OnError onError,
-
-            @Argument("The node name of the job's filter.") @Nullable
-            String filterNodeName,
+            @Argument(otherwise = "\"report\"") OnError onError,
+            @Nullable String filterNodeName,
 
             @Argument(value = TargetConsent.DECRYPT, otherwise = "false")
             boolean decrypt) {}
@@ -138,18 +104,8 @@ public final class ChainCommands {
 
     public List<Command<?>> commands() {
         return List.of(
-                Command.action(
-                        "block-stream",
-                        "Starts a stream job, which copies data from backing images into an image in use and then"
-                                + " removes them from its chain.",
-                        Stream.class,
-                        this::stream),
-                Command.action(
-                        "block-commit",
-                        "Starts a commit job, which copies overlays into a lower image and then removes them from"
-                                + " the chain. A commit of the top image becomes ready and waits for `job-complete`.",
-                        Commit.class,
-                        this::commit));
+                Command.action("block-stream", Stream.class, this::stream),
+                Command.action("block-commit", Commit.class, this::commit));
     }
 
     private void stream(Stream asked) throws QmpException, BlockException {

@@ -65,59 +65,33 @@ public final class CopyCommands {
     /// The arguments that both mirror commands share.
     record Mirror(
             @Base JobArguments job,
-
-            @Argument("The disk to copy: an export, or a node.")
             String device,
-
-            @Argument("The node that the target replaces on completion; by default the disk.") @Nullable
-            String replaces,
-
-            @Argument("What to copy: the whole chain (`full`), the top image (`top`), or only new writes"
-                    + " (`none`). The other values are for backups.")
+            @Nullable String replaces,
             AskedSync sync,
-
-            @Argument(value = "The granularity of dirty tracking in bytes, a power of two.", otherwise = "65536")
-            long granularity,
-
-            @Argument("The maximum number of bytes in flight.") @Nullable
-            Long bufSize,
-
+            @Argument(otherwise = "65536") long granularity,
+            @Nullable Long bufSize,
             @Base Failures failures,
-
-            @Argument(value = "Whether guest writes also wait for the target.", otherwise = "\"background\"")
-            CopyMode copyMode,
-
+            @Argument(otherwise = "\"background\"") CopyMode copyMode,
             @Base TargetConsent consent) {}
 
     /// Arguments of `blockdev-mirror`.
     record NodeMirror(
-            @Base Mirror mirror,
-            @Argument("The target node.") String target,
-
-            @Argument("The node name of the job's filter.") @Nullable
-            String filterNodeName) {}
+            @Base Mirror mirror, String target, @Nullable String filterNodeName) {}
 
     /// Arguments of `drive-mirror`.
     record FileMirror(
             @Base Mirror mirror,
             @Base TargetImages.Place place,
-
-            @Argument("The node name of the target.") @Nullable
-            String nodeName,
-
-            @Argument(value = "Whether zeroing may deallocate space on the target.", otherwise = "true")
-            boolean unmap) {}
+            @Nullable String nodeName,
+            @Argument(otherwise = "true") boolean unmap) {}
 
     /// The performance options of a backup.
     record Performance(
             @Argument("Advisory: permits copy offloading. Lockstep always reads and writes the data.") @Nullable
             Boolean useCopyRange,
 
-            @Argument("The maximum number of requests in flight.") @Nullable
-            Long maxWorkers,
-
-            @Argument("The maximum request size in bytes.") @Nullable
-            Long maxChunk,
+            @Nullable Long maxWorkers,
+            @Nullable Long maxChunk,
 
             @Argument("The minimum unit of copying: a power of two, clamped to 64 to 256 KiB.") @Nullable
             Long minClusterSize) {}
@@ -125,35 +99,14 @@ public final class CopyCommands {
     /// The arguments that both backup commands share.
     record Backup(
             @Base JobArguments job,
-
-            @Argument("The disk to copy: an export, or a node.")
             String device,
-
-            @Argument("What to copy: the whole chain (`full`), the top image (`top`), the dirty ranges of a"
-                    + " bitmap (`incremental`, `bitmap`), or only data that is about to be overwritten (`none`).")
             AskedSync sync,
-
-            @Argument("A dirty bitmap. With `incremental` and `bitmap` it selects what is copied.") @Nullable
-            String bitmap,
-
-            @Argument("When the copied ranges are cleared in the bitmap. Required with a bitmap, except for"
-                    + " `incremental`, which implies `on-success`.")
-            @Nullable
-            BitmapMode bitmapMode,
-
-            @Argument(value = "Whether to compress the data. The target must be a qcow2 image.", otherwise = "false")
-            boolean compress,
-
+            @Nullable String bitmap,
+            @Nullable BitmapMode bitmapMode,
+            @Argument(otherwise = "false") boolean compress,
             @Base Failures failures,
-
-            @Argument("The node name of the job's filter.") @Nullable
-            String filterNodeName,
-
-            @Argument(
-                    value = "Whether to discard copied ranges on the source, which frees the space of a"
-                            + " `snapshot-access` node. The source needs `discard=unmap`.",
-                    otherwise = "false")
-            boolean discardSource,
+            @Nullable String filterNodeName,
+            @Argument(otherwise = "false") boolean discardSource,
 
             @Argument(
                     value = "Seconds that a guest's write waits for the target before the backup fails; 0 for no limit."
@@ -168,14 +121,11 @@ public final class CopyCommands {
                     otherwise = "false")
             boolean zeroLost,
 
-            @Argument("Performance options.") @Nullable Performance xPerf,
-
+            @Nullable Performance xPerf,
             @Base TargetConsent consent) {}
 
     /// Arguments of `blockdev-backup`.
-    record NodeBackup(
-            @Base Backup backup,
-            @Argument("The target node.") String target) {}
+    record NodeBackup(@Base Backup backup, String target) {}
 
     /// Arguments of `drive-backup`.
     record FileBackup(@Base Backup backup, @Base TargetImages.Place place) {}
@@ -217,15 +167,9 @@ public final class CopyCommands {
         return List.of(
                 Command.action(
                         "blockdev-mirror",
-                        "Starts a mirror of a disk in use to a node, which replaces the disk on completion.",
                         NodeMirror.class,
                         asked -> start(asked.mirror(), named(asked.target()), asked.filterNodeName(), true)),
-                Command.action(
-                        "drive-mirror",
-                        "Starts a mirror of a disk in use to an image file, which replaces the disk on"
-                                + " completion.",
-                        FileMirror.class,
-                        this::mirror));
+                Command.action("drive-mirror", FileMirror.class, this::mirror));
     }
 
     private TargetImages.Maker named(String target) {

@@ -28,17 +28,9 @@ record TargetImages(Names names, NodeCommands nodes, TargetRules rules) {
 
     /// The arguments that locate a target.
     record Place(
-            @Argument("The target's file name.") String target,
-
-            @Argument("The target's format. By default that of the disk for a new image; an existing image is"
-                    + " probed.")
-            @Nullable
-            String format,
-
-            @Argument(
-                    value = "`existing` uses the existing image. Otherwise a new image is created.",
-                    otherwise = "\"absolute-paths\"")
-            NewImageMode mode) {}
+            String target,
+            @Nullable String format,
+            @Argument(otherwise = "\"absolute-paths\"") NewImageMode mode) {}
 
     /// The target of a job.
     ///

@@ -10,8 +10,8 @@ import java.lang.annotation.Target;
 @Retention(RetentionPolicy.RUNTIME)
 @Target(ElementType.RECORD_COMPONENT)
 public @interface Argument {
-    /// The description for users, as a sentence.
-    String value();
+    /// The description for users, as a sentence; empty if QEMU's reference describes the argument.
+    String value() default "";
 
     /// The default value as JSON; empty if the argument is required or nullable.
     String otherwise() default "";

@@ -18,7 +18,7 @@ import tools.jackson.databind.node.ObjectNode;
 /// completion and `docs/qmp.md`. The daemon, the pair, the hub and the agent use it.
 ///
 /// @param name the name on the wire
-/// @param summary what the command does, for `docs/qmp.md`
+/// @param summary what the command does, for `docs/qmp.md`; empty if QEMU's reference describes it
 /// @param arguments a record with one component for each argument, annotated with [Argument]
 /// @param handler runs the command
 @SuppressWarnings("InvalidBlockTag")
@@ -65,6 +65,26 @@ public record Command<A extends Record>(String name, String summary, Class<A> ar
     /// Declares a command that has no arguments.
     public static Command<Nothing> query(String name, String summary, Handler<Nothing> handler) {
         return new Command<>(name, summary, Nothing.class, handler);
+    }
+
+    /// Declares one of QEMU's commands.
+    public Command(String name, Class<A> arguments, Handler<A> handler) {
+        this(name, "", arguments, handler);
+    }
+
+    /// Declares one of QEMU's commands that depends on its client.
+    public Command(String name, Class<A> arguments, CallerHandler<A> handler) {
+        this(name, "", arguments, handler);
+    }
+
+    /// Declares one of QEMU's commands that has no result.
+    public static <A extends Record> Command<A> action(String name, Class<A> arguments, Action<A> action) {
+        return action(name, "", arguments, action);
+    }
+
+    /// Declares one of QEMU's commands that has no arguments.
+    public static Command<Nothing> query(String name, Handler<Nothing> handler) {
+        return query(name, "", handler);
     }
 
     /// Returns the schema type of the arguments.

@@ -35,24 +35,13 @@ public final class TransactionCommands {
 
     /// The settings of a whole transaction.
     record Properties(
-            @Argument(
-                    value = "`grouped` applies only to jobs: if one fails, the others are cancelled.",
-                    otherwise = "\"individual\"")
-            CompletionMode completionMode) {}
+            @Argument(otherwise = "\"individual\"") CompletionMode completionMode) {}
 
     /// One action.
-    record Action(
-            @Argument("The action, named after the equivalent command.")
-            ActionKind.Type type,
-
-            @Argument("The arguments of that command.") Options data) {}
+    record Action(ActionKind.Type type, Options data) {}
 
     /// Arguments of `transaction`.
-    record Transaction(
-            @Argument("The actions, in order.") List<Action> actions,
-
-            @Argument("Settings for the whole transaction.") @Nullable
-            Properties properties) {}
+    record Transaction(List<Action> actions, @Nullable Properties properties) {}
 
     /// Creates the commands for these action types.
     ///
@@ -65,12 +54,7 @@ public final class TransactionCommands {
     public List<Command<?>> commands() {
         List<Command<?>> all = new ArrayList<>();
         kinds.forEach(kind -> all.add(kind.command(this)));
-        all.add(Command.action(
-                "transaction",
-                "Runs several actions atomically: no request runs between them. If one fails, all are "
-                        + "rolled back.",
-                Transaction.class,
-                this::run));
+        all.add(Command.action("transaction", Transaction.class, this::run));
         return all;
     }
 

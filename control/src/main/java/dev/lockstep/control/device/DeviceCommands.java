@@ -46,16 +46,12 @@ public final class DeviceCommands {
             @Argument("The device model, such as `virtio-blk`. Any name is accepted.")
             String driver,
 
-            @Argument("The device ID, which other commands take as `device`.") @Nullable
-            String id,
-
-            @Argument(value = "Whether other users may also write to the node.", otherwise = "false")
-            boolean shareRw,
-
+            @Nullable String id,
+            @Argument(otherwise = "false") boolean shareRw,
             Options all) {}
 
     /// Arguments of `device_del`.
-    record Removal(@Argument("The device ID.") String id) {}
+    record Removal(String id) {}
 
     public DeviceCommands(Names names, NodeCommands nodes, BiConsumer<String, ObjectNode> events) {
         this.names = names;
@@ -73,11 +69,7 @@ public final class DeviceCommands {
                                 + " definition. The device ID follows the disk when a snapshot or filter is added above it.",
                         Addition.class,
                         this::add),
-                Command.action(
-                        "device_del",
-                        "Removes a device and releases its disk. Emits DEVICE_DELETED.",
-                        Removal.class,
-                        this::delete),
+                Command.action("device_del", Removal.class, this::delete),
                 Command.action(
                         "stop",
                         "Flushes all devices. There is no guest to stop: jobs and NBD clients continue.",

@@ -36,21 +36,17 @@ public final class MediumCommands {
 
     /// Arguments of the commands that may move a tray.
     record Drive(
-            @Argument("The drive. Give either `device` or `id`.") @Nullable
-            String device,
-
-            @Argument("The drive.") @Nullable String id,
+            @Nullable String device,
+            @Nullable String id,
 
             @Argument(value = "Ignored: no guest can lock the tray.", otherwise = "false")
             boolean force) {}
 
     /// Arguments of `blockdev-remove-medium`.
-    record Removal(@Argument("The drive.") String id) {}
+    record Removal(String id) {}
 
     /// Arguments of `blockdev-insert-medium`.
-    record Insertion(
-            @Argument("The drive.") String id,
-            @Argument("The node to insert.") String nodeName) {}
+    record Insertion(String id, String nodeName) {}
 
     public MediumCommands(
             Names names,
@@ -67,28 +63,11 @@ public final class MediumCommands {
 
     public List<Command<?>> commands() {
         return List.of(
-                Command.action(
-                        "eject",
-                        "Opens a drive's tray and removes its medium. Exports of the drive are removed.",
-                        Drive.class,
-                        this::eject),
-                Command.action(
-                        "blockdev-open-tray", "Opens a drive's tray.", Drive.class, asked -> move(drive(asked), true)),
-                Command.action(
-                        "blockdev-close-tray",
-                        "Closes a drive's tray.",
-                        Drive.class,
-                        asked -> move(drive(asked), false)),
-                Command.action(
-                        "blockdev-remove-medium",
-                        "Removes the medium from a drive whose tray is open.",
-                        Removal.class,
-                        asked -> remove(drive(asked.id()))),
-                Command.action(
-                        "blockdev-insert-medium",
-                        "Inserts a medium into an empty drive whose tray is open.",
-                        Insertion.class,
-                        this::insert));
+                Command.action("eject", Drive.class, this::eject),
+                Command.action("blockdev-open-tray", Drive.class, asked -> move(drive(asked), true)),
+                Command.action("blockdev-close-tray", Drive.class, asked -> move(drive(asked), false)),
+                Command.action("blockdev-remove-medium", Removal.class, asked -> remove(drive(asked.id()))),
+                Command.action("blockdev-insert-medium", Insertion.class, this::insert));
     }
 
     private Devices.Device drive(Drive asked) throws QmpException {

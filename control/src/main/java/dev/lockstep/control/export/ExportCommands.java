@@ -72,19 +72,11 @@ public final class ExportCommands {
 
     /// Arguments of `block-export-add`.
     record Addition(
-            @Argument("The export type.") ExportType type,
-
-            @Argument("The export ID, which other commands use.")
+            ExportType type,
             String id,
-
-            @Argument("The node to export.") String nodeName,
-
-            @Argument(value = "Whether clients may write.", otherwise = "false")
-            boolean writable,
-
-            @Argument(value = "Whether every write is flushed before it is acknowledged.", otherwise = "false")
-            boolean writethrough,
-
+            String nodeName,
+            @Argument(otherwise = "false") boolean writable,
+            @Argument(otherwise = "false") boolean writethrough,
             @Base NbdArguments nbd,
             @Base VhostUserArguments vhostUser,
             @Base FuseArguments fuse,
@@ -92,59 +84,30 @@ public final class ExportCommands {
             @Argument("An iothread object. It does not affect which threads do the work.") @Nullable
             String iothread,
 
-            @Argument(value = "Whether users that require a different iothread are rejected.", otherwise = "false")
-            boolean fixedIothread) {}
+            @Argument(otherwise = "false") boolean fixedIothread) {}
 
     /// The arguments of `block-export-add` for NBD.
     record NbdArguments(
-            @Argument("For `nbd`: the export name. Default: the node name.") @Nullable
-            String name,
-
-            @Argument("For `nbd`: a description for clients that list the exports.") @Nullable
-            String description,
-
-            @Argument("For `nbd`: dirty bitmaps to offer as metadata contexts. Each is looked up in the node and its "
-                    + "backing chain, or in the node given with it.")
-            @Nullable
-            List<BitmapName> bitmaps,
-
-            @Argument("For `nbd`: whether to offer the `qemu:allocation-depth` metadata context. Default: false.")
-            @Nullable
-            Boolean allocationDepth) {}
+            @Nullable String name,
+            @Nullable String description,
+            @Nullable List<BitmapName> bitmaps,
+            @Nullable Boolean allocationDepth) {}
 
     /// Arguments of `block-export-del`.
     record Removal(
-            @Argument("The export ID.") String id,
-
-            @Argument(
-                    value = "`safe` fails while clients are connected; `hard` disconnects them.",
-                    otherwise = "\"safe\"")
-            RemoveMode mode) {}
+            String id, @Argument(otherwise = "\"safe\"") RemoveMode mode) {}
 
     /// Arguments of `nbd-server-add`.
     record NbdAddition(
-            @Argument("The device or node to export.") String device,
-
-            @Argument("The NBD export name. Default: the value of `device`.") @Nullable
-            String name,
-
-            @Argument("A description for clients that list the exports.") @Nullable
-            String description,
-
-            @Argument(value = "Whether clients may write.", otherwise = "false")
-            boolean writable,
-
-            @Argument("A dirty bitmap to offer as a metadata context.") @Nullable
-            String bitmap) {}
+            String device,
+            @Nullable String name,
+            @Nullable String description,
+            @Argument(otherwise = "false") boolean writable,
+            @Nullable String bitmap) {}
 
     /// Arguments of `nbd-server-remove`.
     record NbdRemoval(
-            @Argument("The NBD export name.") String name,
-
-            @Argument(
-                    value = "`safe` fails while clients are connected; `hard` disconnects them.",
-                    otherwise = "\"safe\"")
-            RemoveMode mode) {}
+            String name, @Argument(otherwise = "\"safe\"") RemoveMode mode) {}
 
     public ExportCommands(Names names, NodeCommands nodes, UserObjects objects, ExportServer server) {
         this.nodes = nodes;
@@ -158,33 +121,18 @@ public final class ExportCommands {
 
     public List<Command<?>> commands() {
         return List.of(
-                Command.action(
-                        "nbd-server-stop",
-                        "Removes all NBD exports, disconnects their clients and stops the NBD server.",
-                        Command.Nothing.class,
-                        _ -> server.stop()),
-                Command.action(
-                        "nbd-server-add",
-                        "Exports a node like block-export-add, with the export name as its ID.",
-                        NbdAddition.class,
-                        this::add),
+                Command.action("nbd-server-stop", Command.Nothing.class, _ -> server.stop()),
+                Command.action("nbd-server-add", NbdAddition.class, this::add),
                 Command.action(
                         "nbd-server-remove",
-                        "Removes an export that nbd-server-add created.",
                         NbdRemoval.class,
                         asked -> table.remove(asked.name(), asked.mode() == RemoveMode.HARD)),
-                Command.action(
-                        "block-export-add",
-                        "Exports a node over NBD, for which the NBD server must be running, as a vhost-user-blk device, "
-                                + "or as a file through FUSE.",
-                        Addition.class,
-                        this::add),
+                Command.action("block-export-add", Addition.class, this::add),
                 Command.action(
                         "block-export-del",
-                        "Removes an export. BLOCK_EXPORT_DELETED is emitted when it is gone.",
                         Removal.class,
                         asked -> table.remove(asked.id(), asked.mode() == RemoveMode.HARD)),
-                Command.query("query-block-exports", "Lists all exports.", _ -> exports()));
+                Command.query("query-block-exports", _ -> exports()));
     }
 
     /// Returns whether the NBD server uses an object.

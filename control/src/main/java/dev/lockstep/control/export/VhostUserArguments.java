@@ -2,7 +2,6 @@ package dev.lockstep.control.export;
 
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
-import dev.lockstep.control.command.Argument;
 import dev.lockstep.export.vhost.DeviceOptions;
 import dev.lockstep.export.vhost.DiskSession;
 import dev.lockstep.export.vhost.VhostUserServer;
@@ -15,14 +14,9 @@ import org.jspecify.annotations.Nullable;
 
 /// The arguments of `block-export-add` for vhost-user-blk.
 record VhostUserArguments(
-        @Argument("For `vhost-user-blk`, which requires it: the socket to listen on.") @Nullable
-        UnixAddress addr,
-
-        @Argument("For `vhost-user-blk`: the logical block size in bytes. Default: 512.") @Nullable
-        Long logicalBlockSize,
-
-        @Argument("For `vhost-user-blk`: the most queues that a client may use, up to 256. Default: 1.") @Nullable
-        Long numQueues) {
+        @Nullable UnixAddress addr,
+        @Nullable Long logicalBlockSize,
+        @Nullable Long numQueues) {
     /// The serial number of qemu-storage-daemon's exports, from which guests derive device names.
     private static final String SERIAL = "vhost_user_blk";
 
@@ -34,13 +28,9 @@ record VhostUserArguments(
 
     /// The address of a Unix socket.
     record UnixAddress(
-            @Argument("The address type.") UnixAddressType type,
-
-            @Argument("For `unix`: the socket path.") @Nullable
-            String path,
-
-            @Argument("For `fd`: a listening Unix socket, by descriptor number or getfd name.") @Nullable
-            String str) {}
+            UnixAddressType type,
+            @Nullable String path,
+            @Nullable String str) {}
 
     /// Starts the export's server.
     ///

@@ -9,24 +9,17 @@ import org.jspecify.annotations.Nullable;
 /// The arguments that all block jobs share.
 @SuppressWarnings("InvalidBlockTag")
 public record JobArguments(
-        @Argument("The job ID; by default the device's name.") @Nullable
-        String jobId,
+        @Nullable String jobId,
 
         @Argument(value = "The rate limit in bytes per second; 0 for none.", otherwise = "0")
         long speed,
 
-        @Argument(value = "Whether the job finalizes without `job-finalize`.", otherwise = "true")
-        boolean autoFinalize,
-
-        @Argument(value = "Whether the job is removed without `job-dismiss`.", otherwise = "true")
-        boolean autoDismiss) {
+        @Argument(otherwise = "true") boolean autoFinalize,
+        @Argument(otherwise = "true") boolean autoDismiss) {
     /// The error policies of a job with a source and a target.
     public record Failures(
-            @Argument(value = "The reaction to a read error.", otherwise = "\"report\"")
-            OnError onSourceError,
-
-            @Argument(value = "The reaction to a write error.", otherwise = "\"report\"")
-            OnError onTargetError) {}
+            @Argument(otherwise = "\"report\"") OnError onSourceError,
+            @Argument(otherwise = "\"report\"") OnError onTargetError) {}
 
     public JobTerms terms(Failures failures, @Nullable JobGroup group) {
         return new JobTerms(

@@ -77,27 +77,17 @@ public final class JobCommands implements LiveListener {
     private volatile boolean isStopping;
 
     /// Names a job.
-    record Named(@Argument("The job.") String id) {}
+    record Named(String id) {}
 
     /// Names a job in the legacy commands.
-    record LegacyJobArgs(@Argument("The job.") String device) {}
+    record LegacyJobArgs(String device) {}
 
     /// Arguments of `block-job-cancel`.
     record Cancelling(
-            @Argument("The job.") String device,
-
-            @Argument(
-                    value = "Whether to abort a ready job too. Otherwise it completes successfully without switching"
-                            + " to its target.",
-                    otherwise = "false")
-            boolean force) {}
+            String device, @Argument(otherwise = "false") boolean force) {}
 
     /// Arguments of `block-job-set-speed`.
-    record Speed(
-            @Argument("The job.") String device,
-
-            @Argument("The rate limit in bytes per second; 0 for none.")
-            long speed) {}
+    record Speed(String device, long speed) {}
 
     /// The kinds of jobs that can be changed.
     enum Changeable {
@@ -105,12 +95,7 @@ public final class JobCommands implements LiveListener {
     }
 
     /// Arguments of `block-job-change`.
-    record Changing(
-            @Argument("The job.") String id,
-            @Argument("The job type.") Changeable type,
-
-            @Argument("The new copy mode. A mirror cannot return to `background`.")
-            CopyMode copyMode) {}
+    record Changing(String id, Changeable type, CopyMode copyMode) {}
 
     /// Creates an empty job table.
     ///
@@ -121,55 +106,43 @@ public final class JobCommands implements LiveListener {
 
     public List<Command<?>> commands() {
         List<Command<?>> all = new ArrayList<>();
-        addVerb(all, "pause", "Pauses a job.", LiveJob::pause);
-        addVerb(all, "resume", "Resumes a paused job.", LiveJob::resume);
-        addVerb(all, "complete", "Completes a ready job.", LiveJob::complete);
+        addVerb(all, "pause", LiveJob::pause);
+        addVerb(all, "resume", LiveJob::resume);
+        addVerb(all, "complete", LiveJob::complete);
         for (boolean legacy : List.of(false, true)) {
             String prefix = legacy ? "block-job-" : "job-";
             all.add(Command.action(
                     prefix + "finalize",
-                    "Lets a pending job make its graph change.",
                     Named.class,
                     named -> (legacy ? findLegacy(named.id()) : find(named.id())).finish()));
             all.add(Command.action(
                     prefix + "dismiss",
-                    "Removes a concluded job.",
                     Named.class,
                     named -> (legacy ? findLegacy(named.id()) : find(named.id())).dismiss()));
         }
         all.add(Command.action(
-                "job-cancel",
-                "Cancels a job.",
-                Named.class,
-                named -> find(named.id()).cancel(true)));
+                "job-cancel", Named.class, named -> find(named.id()).cancel(true)));
         all.add(Command.action(
                 "block-job-cancel",
-                "Cancels a job. A ready job completes instead, without switching to its target.",
                 Cancelling.class,
                 asked -> findLegacy(asked.device()).cancel(asked.force())));
         all.add(Command.action(
                 "block-job-set-speed",
-                "Sets a job's rate limit.",
                 Speed.class,
                 asked -> findLegacy(asked.device()).setSpeed(checkSpeed(asked.speed()))));
         all.add(Command.action(
                 "block-job-change",
-                "Switches a running mirror to `write-blocking`, so that it converges under any load.",
                 Changing.class,
                 asked -> findLegacy(asked.id()).setWriteBlocking(asked.copyMode() == CopyMode.WRITE_BLOCKING)));
-        all.add(Command.query("query-jobs", "Lists all jobs.", _ -> infos(JobCommands::info, _ -> true)));
-        all.add(Command.query(
-                "query-block-jobs",
-                "Lists the block jobs, in more detail.",
-                _ -> infos(JobCommands::blockInfo, ImageWork::isOnDisk)));
+        all.add(Command.query("query-jobs", _ -> infos(JobCommands::info, _ -> true)));
+        all.add(Command.query("query-block-jobs", _ -> infos(JobCommands::blockInfo, ImageWork::isOnDisk)));
         return all;
     }
 
-    private void addVerb(
-            List<Command<?>> all, String verb, String summary, IoConsumer<LiveJob, BlockException> action) {
-        all.add(Command.action("job-" + verb, summary, Named.class, named -> action.run(find(named.id()))));
+    private void addVerb(List<Command<?>> all, String verb, IoConsumer<LiveJob, BlockException> action) {
+        all.add(Command.action("job-" + verb, Named.class, named -> action.run(find(named.id()))));
         all.add(Command.action(
-                "block-job-" + verb, summary, LegacyJobArgs.class, named -> action.run(findLegacy(named.device()))));
+                "block-job-" + verb, LegacyJobArgs.class, named -> action.run(findLegacy(named.device()))));
     }
 
     /// Validates a new job's arguments and returns its ID.

@@ -32,20 +32,15 @@ public final class GraphCommands {
 
     /// Arguments of `x-blockdev-change`.
     record ChildChange(
-            @Argument("The quorum node.") String parent,
-
-            @Argument("The child to remove, such as `children.1`.") @Nullable
-            String child,
-
-            @Argument("The node to add.") @Nullable String node,
+            String parent,
+            @Nullable String child,
+            @Nullable String node,
 
             @Argument(value = TargetConsent.DECRYPT, otherwise = "false")
             boolean decrypt) {}
 
     /// Arguments of `query-named-block-nodes`.
-    record NodesQuery(
-            @Argument(value = "Whether to omit each node's backing images.", otherwise = "false")
-            boolean flat) {}
+    record NodesQuery(@Argument(otherwise = "false") boolean flat) {}
 
     public GraphCommands(Names names, NodeCommands nodes, Runnable onChildChange) {
         this.onChildChange = onChildChange;
@@ -56,17 +51,9 @@ public final class GraphCommands {
 
     public List<Command<?>> commands() {
         return List.of(
-                new Command<>(
-                        "query-named-block-nodes", "Lists all nodes.", NodesQuery.class, query -> nodes(query.flat())),
-                Command.query(
-                        "x-debug-query-block-graph",
-                        "Lists the nodes, their users and the permissions of each edge.",
-                        _ -> GraphReport.of(graph)),
-                Command.action(
-                        "x-blockdev-change",
-                        "Adds a child to a quorum or removes one, while the quorum is in use.",
-                        ChildChange.class,
-                        this::changeChild));
+                new Command<>("query-named-block-nodes", NodesQuery.class, query -> nodes(query.flat())),
+                Command.query("x-debug-query-block-graph", _ -> GraphReport.of(graph)),
+                Command.action("x-blockdev-change", ChildChange.class, this::changeChild));
     }
 
     private ArrayNode nodes(boolean flat) throws BlockException {

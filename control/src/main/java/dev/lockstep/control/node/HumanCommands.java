@@ -32,9 +32,7 @@ public final class HumanCommands {
 
     /// Arguments of `human-monitor-command`.
     record Line(
-            @Argument("`qemu-io NODE \"COMMAND\"`, with a node, device or export.")
             String commandLine,
-
             @Argument("Ignored.") @Nullable Long cpuIndex) {}
 
     public HumanCommands(Names names, NodeCommands nodes) {

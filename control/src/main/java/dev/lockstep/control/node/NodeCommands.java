@@ -71,25 +71,20 @@ public final class NodeCommands {
     private record NamedOptions(String nodeName, Options options) {}
 
     /// Arguments of `blockdev-del`.
-    record Deletion(@Argument("The node to remove.") String nodeName) {}
+    record Deletion(String nodeName) {}
 
     /// Arguments of `blockdev-reopen`.
-    record Reopening(
-            @Argument("The complete options of each node, as for blockdev-add. Omitted options return to their "
-                    + "defaults.")
-            List<NodeDescription> options) {}
+    record Reopening(List<NodeDescription> options) {}
 
     /// Arguments of `block_resize`.
     record Resizing(
-            @Argument("The device, export or node. Give either `device` or `node-name`.") @Nullable
-            String device,
-
-            @Argument("The node.") @Nullable String nodeName,
+            @Nullable String device,
+            @Nullable String nodeName,
             @Argument("The new size in bytes.") long size) {}
 
     /// Arguments of `x-blockdev-set-iothread`.
     record Threading(
-            @Argument("The node.") String nodeName,
+            String nodeName,
 
             @Argument("Ignored: Lockstep assigns its threads itself.")
             JsonNode iothread,
@@ -114,19 +109,10 @@ public final class NodeCommands {
     public List<Command<?>> commands() {
         return List.of(
                 switches.query(),
-                Command.action(
-                        "blockdev-add",
-                        "Opens a node. Each child is the name of an open node, or an inline definition that is "
-                                + "closed with this node.",
-                        NodeDescription.class,
-                        this::add),
-                Command.action("blockdev-del", "Closes a node that has no users.", Deletion.class, this::delete),
-                Command.action(
-                        "blockdev-reopen",
-                        "Changes the options of nodes while they are in use. If one fails, none is changed.",
-                        Reopening.class,
-                        this::reopen),
-                Command.action("block_resize", "Grows or shrinks a node.", Resizing.class, this::resize),
+                Command.action("blockdev-add", NodeDescription.class, this::add),
+                Command.action("blockdev-del", Deletion.class, this::delete),
+                Command.action("blockdev-reopen", Reopening.class, this::reopen),
+                Command.action("block_resize", Resizing.class, this::resize),
                 Command.action(
                         "x-blockdev-set-iothread",
                         "Does nothing. Accepted for compatibility with QEMU.",

@@ -28,16 +28,9 @@ public final class ReplicationCommands {
 
     /// Arguments of `xen-set-replication`.
     record Setting(
-            @Argument("Whether to start replication, or to stop it.")
             boolean enable,
-
-            @Argument("Whether this host is the primary, or the secondary.")
             boolean primary,
-
-            @Argument("Whether stopping is a failover, after which the secondary continues from the last "
-                    + "checkpoint.")
-            @Nullable
-            Boolean failover,
+            @Nullable Boolean failover,
 
             @Argument(
                     value = "Whether a secondary empties active and hidden disks that may have the only copy of some"
@@ -64,21 +57,9 @@ public final class ReplicationCommands {
 
     public List<Command<?>> commands() {
         return List.of(
-                Command.action(
-                        "xen-set-replication",
-                        "Starts or stops all nodes of the `replication` driver.",
-                        Setting.class,
-                        this::set),
-                Command.action(
-                        "xen-colo-do-checkpoint",
-                        "Takes a checkpoint: every secondary discards its guest's writes and shows the current "
-                                + "replica. Fails if a secondary has missed a write.",
-                        Command.Nothing.class,
-                        _ -> replication.checkpoint()),
-                Command.query(
-                        "query-xen-replication-status",
-                        "Reports whether any replicated disk has had an error.",
-                        _ -> status()),
+                Command.action("xen-set-replication", Setting.class, this::set),
+                Command.action("xen-colo-do-checkpoint", Command.Nothing.class, _ -> replication.checkpoint()),
+                Command.query("query-xen-replication-status", _ -> status()),
                 Command.query(
                         "query-replication",
                         "Lists the `replication` nodes, with their states, their errors and the progress of their"

@@ -3,7 +3,6 @@ package dev.lockstep.control.object;
 import dev.lockstep.block.file.FdSets;
 import dev.lockstep.block.file.FdSets.Member;
 import dev.lockstep.block.posix.Libc;
-import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.qmp.Caller;
 import dev.lockstep.qmp.Json;
@@ -22,43 +21,21 @@ public final class FdCommands {
     private final Map<String, Integer> named = new ConcurrentHashMap<>();
 
     /// Arguments of `add-fd`.
-    record Addition(
-            @Argument("The fd set. Default: a new one.") @Nullable
-            Long fdsetId,
-
-            @Argument("A label that query-fdsets reports.") @Nullable
-            String opaque) {}
+    record Addition(@Nullable Long fdsetId, @Nullable String opaque) {}
 
     /// Arguments of `remove-fd`.
-    record Removal(
-            @Argument("The fd set.") long fdsetId,
-
-            @Argument("The descriptor. Default: the whole set.") @Nullable
-            Long fd) {}
+    record Removal(long fdsetId, @Nullable Long fd) {}
 
     /// Arguments of `getfd` and `closefd`.
-    record Name(@Argument("The name of the descriptor.") String fdname) {}
+    record Name(String fdname) {}
 
     public List<Command<?>> commands() {
         return List.of(
-                new Command<>(
-                        "add-fd",
-                        "Adds the descriptor sent with this command to an fd set. The file can then be opened as "
-                                + "`/dev/fdset/N`.",
-                        Addition.class,
-                        this::add),
-                Command.action(
-                        "remove-fd",
-                        "Removes descriptors from an fd set. Nodes that have opened them are not affected.",
-                        Removal.class,
-                        this::remove),
-                Command.query("query-fdsets", "Lists all fd sets.", _ -> sets()),
-                new Command<>(
-                        "getfd",
-                        "Names the socket sent with this command, for use in an address of type `fd`.",
-                        Name.class,
-                        this::get),
-                Command.action("closefd", "Closes a descriptor that getfd received.", Name.class, this::close));
+                new Command<>("add-fd", Addition.class, this::add),
+                Command.action("remove-fd", Removal.class, this::remove),
+                Command.query("query-fdsets", _ -> sets()),
+                new Command<>("getfd", Name.class, this::get),
+                Command.action("closefd", Name.class, this::close));
     }
 
     /// Returns the descriptor of a `getfd` name and forgets it, or returns -1. The caller then owns

@@ -24,11 +24,11 @@ public final class ObjectCommands {
             @Argument("The object type. qom-list-properties lists its other properties.")
             ObjectType qomType,
 
-            @Argument("The object ID.") String id,
+            String id,
             Options all) {}
 
     /// Arguments of `object-del`.
-    record Removal(@Argument("The object ID.") String id) {}
+    record Removal(String id) {}
 
     public ObjectCommands(UserObjects objects, NodeCommands nodes, ExportCommands exports) {
         this.objects = objects;
@@ -38,13 +38,8 @@ public final class ObjectCommands {
 
     public List<Command<?>> commands() {
         return List.of(
-                Command.action(
-                        "object-add",
-                        "Creates an object that nodes and servers can refer to, such as a secret, TLS credentials"
-                                + " or a throttle group.",
-                        Definition.class,
-                        this::add),
-                Command.action("object-del", "Removes an object that is not in use.", Removal.class, this::delete));
+                Command.action("object-add", Definition.class, this::add),
+                Command.action("object-del", Removal.class, this::delete));
     }
 
     private void add(Definition definition) throws QmpException, BlockException {

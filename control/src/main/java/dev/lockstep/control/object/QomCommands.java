@@ -25,33 +25,29 @@ public final class QomCommands {
     private final UserObjects objects;
 
     /// Arguments of `qom-list`.
-    record Place(@Argument("`/objects`, or an object.") String path) {}
+    record Place(String path) {}
 
     /// Arguments of `qom-get`.
-    record Property(
-            @Argument("The object.") String path,
-            @Argument("The property name.") String property) {}
+    record Property(String path, String property) {}
 
     /// Arguments of `qom-set`.
     record Change(
-            @Argument("The object.") String path,
+            String path,
 
             @Argument("The property name. Only `limits` of a throttle group can be changed with any effect.")
             String property,
 
-            @Argument("The new value. Omitted limits keep their values.")
             JsonNode value) {}
 
     /// Arguments of `qom-list-types`.
     record Kinds(
-            @Argument(name = "implements", value = "Lists only the types derived from this one.") @Nullable
-            String parent,
+            @Argument(name = "implements") @Nullable String parent,
 
             @Argument(name = "abstract", value = "Ignored: there are no abstract types.") @Nullable
             Boolean withoutObjects) {}
 
     /// Arguments of `qom-list-properties`.
-    record Kind(@Argument("The type.") String typename) {}
+    record Kind(String typename) {}
 
     public QomCommands(UserObjects objects) {
         this.objects = objects;
@@ -59,24 +55,15 @@ public final class QomCommands {
 
     public List<Command<?>> commands() {
         return List.of(
-                new Command<>(
-                        "qom-list",
-                        "Lists the objects at a path, or the properties of an object.",
-                        Place.class,
-                        asked -> list(asked.path())),
+                new Command<>("qom-list", Place.class, asked -> list(asked.path())),
                 new Command<>(
                         "qom-get",
                         "Returns the value of a property, except a secret's `data`.",
                         Property.class,
                         this::get),
-                Command.action(
-                        "qom-set", "Changes a property of an object while it is in use.", Change.class, this::set),
-                new Command<>("qom-list-types", "Lists the object types.", Kinds.class, this::types),
-                new Command<>(
-                        "qom-list-properties",
-                        "Lists the properties of an object type.",
-                        Kind.class,
-                        asked -> properties(type(asked.typename()))));
+                Command.action("qom-set", Change.class, this::set),
+                new Command<>("qom-list-types", Kinds.class, this::types),
+                new Command<>("qom-list-properties", Kind.class, asked -> properties(type(asked.typename()))));
     }
 
     private ArrayNode list(String path) throws QmpException {

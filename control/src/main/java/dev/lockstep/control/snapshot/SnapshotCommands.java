@@ -34,9 +34,7 @@ public final class SnapshotCommands {
 
     /// Arguments of `blockdev-snapshot`.
     record Overlaying(
-            @Argument("The node or device to snapshot.") String node,
-
-            @Argument("The overlay node, which must not have a backing image yet.")
+            String node,
             String overlay,
 
             @Argument(value = TargetConsent.DECRYPT, otherwise = "false")
@@ -50,52 +48,23 @@ public final class SnapshotCommands {
 
     /// Arguments of `blockdev-snapshot-sync`.
     record NewOverlay(
-            @Argument("The export or device, or a node.") @Nullable
-            String device,
-
-            @Argument("The node. Either this or `device` is required.") @Nullable
-            String nodeName,
-
-            @Argument("The overlay's file name.") String snapshotFile,
-
-            @Argument("The overlay's node name. Required with `node-name`.") @Nullable
-            String snapshotNodeName,
-
-            @Argument(value = "The overlay's format.", otherwise = "\"qcow2\"")
-            String format,
-
-            @Argument(
-                    value = "`existing` uses the existing image. Otherwise a new image is created.",
-                    otherwise = "\"absolute-paths\"")
-            NewImageMode mode,
-
+            @Nullable String device,
+            @Nullable String nodeName,
+            String snapshotFile,
+            @Nullable String snapshotNodeName,
+            @Argument(otherwise = "\"qcow2\"") String format,
+            @Argument(otherwise = "\"absolute-paths\"") NewImageMode mode,
             @Base TargetConsent consent) {}
 
     /// Arguments of `blockdev-snapshot-internal-sync`.
-    record NewInternal(
-            @Argument("The export, device or node. It must be a qcow2 image.")
-            String device,
-
-            @Argument("The snapshot's name.") String name) {}
+    record NewInternal(String device, String name) {}
 
     /// Arguments of `blockdev-snapshot-delete-internal-sync`.
     record InternalDeletion(
-            @Argument("The export, device or node.") String device,
-            @Argument("The snapshot's id.") @Nullable String id,
-
-            @Argument("The snapshot's name. Either this or `id` is required.") @Nullable
-            String name) {}
+            String device, @Nullable String id, @Nullable String name) {}
 
     /// Arguments of `change-backing-file`.
-    record BackingChange(
-            @Argument("The export, device or node at the top.")
-            String device,
-
-            @Argument("The node in its chain whose header is changed.")
-            String imageNodeName,
-
-            @Argument("The backing file name to record. It is not checked.")
-            String backingFile) {}
+    record BackingChange(String device, String imageNodeName, String backingFile) {}
 
     public SnapshotCommands(TargetRules targets) {
         this.names = targets.names();
@@ -125,16 +94,8 @@ public final class SnapshotCommands {
 
     public List<Command<?>> commands() {
         return List.of(
-                new Command<>(
-                        "blockdev-snapshot-delete-internal-sync",
-                        "Deletes an internal snapshot and returns its description.",
-                        InternalDeletion.class,
-                        this::delete),
-                Command.action(
-                        "change-backing-file",
-                        "Changes the backing file name in an image's header.",
-                        BackingChange.class,
-                        this::changeBacking));
+                new Command<>("blockdev-snapshot-delete-internal-sync", InternalDeletion.class, this::delete),
+                Command.action("change-backing-file", BackingChange.class, this::changeBacking));
     }
 
     private JsonNode delete(InternalDeletion asked) throws QmpException, BlockException {

@@ -44,37 +44,22 @@ public final class StatisticsCommands {
     private final BiConsumer<String, ObjectNode> events;
 
     /// Arguments of `query-blockstats`.
-    record StatisticsQuery(
-            @Argument(value = "Whether to report all nodes instead of devices and exports.", otherwise = "false")
-            boolean queryNodes) {}
+    record StatisticsQuery(@Argument(otherwise = "false") boolean queryNodes) {}
 
     /// Arguments of `block-latency-histogram-set`.
     record Histograms(
-            @Argument("The device or export.") String id,
-
-            @Argument("Ascending bin boundaries in nanoseconds: 10, 50 gives bins below 10, below 50, and the "
-                    + "rest. Omitting all boundaries removes the histograms.")
-            @Nullable
-            List<Long> boundaries,
-
-            @Argument("The boundaries for reads only.") @Nullable
-            List<Long> boundariesRead,
-
-            @Argument("The boundaries for writes only.") @Nullable
-            List<Long> boundariesWrite,
+            String id,
+            @Nullable List<Long> boundaries,
+            @Nullable List<Long> boundariesRead,
+            @Nullable List<Long> boundariesWrite,
 
             @Argument("Ignored: zoned devices are not supported.") @Nullable
             List<Long> boundariesZap,
 
-            @Argument("The boundaries for flushes only.") @Nullable
-            List<Long> boundariesFlush) {}
+            @Nullable List<Long> boundariesFlush) {}
 
     /// Arguments of `block-set-write-threshold`.
-    record Threshold(
-            @Argument("The node.") String nodeName,
-
-            @Argument("The offset in bytes; 0 disables the threshold.")
-            long writeThreshold) {}
+    record Threshold(String nodeName, long writeThreshold) {}
 
     public StatisticsCommands(Names names, NodeCommands nodes, BiConsumer<String, ObjectNode> events) {
         this.names = names;
@@ -87,10 +72,7 @@ public final class StatisticsCommands {
                 Command.query(
                         "query-block", "Lists all devices and exports, as QEMU lists a guest's disks.", _ -> disks()),
                 new Command<>(
-                        "query-blockstats",
-                        "Reports each disk's request counts, bytes and total times, by request type.",
-                        StatisticsQuery.class,
-                        query -> query.queryNodes() ? ofNodes() : ofDisks()),
+                        "query-blockstats", StatisticsQuery.class, query -> query.queryNodes() ? ofNodes() : ofDisks()),
                 Command.query(
                         DiskHealth.COMMAND,
                         "Checks each export: it is healthy if it can be read and its last write and flush"
@@ -105,16 +87,8 @@ public final class StatisticsCommands {
                                         .toList())
                                 .addAll(ReplicationCommands.unhealthy(names.graph()))
                                 .addAll(new QuorumReport(names.graph()).problems())),
-                Command.action(
-                        "block-latency-histogram-set",
-                        "Sets the latency histograms that query-blockstats reports for a device or export.",
-                        Histograms.class,
-                        this::measure),
-                Command.action(
-                        "block-set-write-threshold",
-                        "Sets an offset beyond which the next write emits BLOCK_WRITE_THRESHOLD, once.",
-                        Threshold.class,
-                        this::watch));
+                Command.action("block-latency-histogram-set", Histograms.class, this::measure),
+                Command.action("block-set-write-threshold", Threshold.class, this::watch));
     }
 
     private ArrayNode disks() throws BlockException {

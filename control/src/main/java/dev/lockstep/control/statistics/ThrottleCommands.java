@@ -27,63 +27,28 @@ public final class ThrottleCommands {
     /// Arguments of `block_set_io_throttle`, in QEMU's spelling.
     @SuppressWarnings("MemberName")
     record Throttling(
-            @Argument("The export, device or node.") @Nullable
-            String device,
-
-            @Argument("An alternative to `device`. Give exactly one of them.") @Nullable
-            String id,
-
-            @Argument("Total bytes per second; 0 for no limit.")
+            @Nullable String device,
+            @Nullable String id,
             long bps,
-
-            @Argument("Bytes read per second.") long bps_rd,
-            @Argument("Bytes written per second.") long bps_wr,
-            @Argument("Total IOPS; 0 for no limit.") long iops,
-            @Argument("Read IOPS.") long iops_rd,
-            @Argument("Write IOPS.") long iops_wr,
-
-            @Argument(value = "Total bytes per second during a burst.", otherwise = "0")
-            long bps_max,
-
-            @Argument(value = "Bytes read per second during a burst.", otherwise = "0")
-            long bps_rd_max,
-
-            @Argument(value = "Bytes written per second during a burst.", otherwise = "0")
-            long bps_wr_max,
-
-            @Argument(value = "Total IOPS during a burst.", otherwise = "0")
-            long iops_max,
-
-            @Argument(value = "Read IOPS during a burst.", otherwise = "0")
-            long iops_rd_max,
-
-            @Argument(value = "Write IOPS during a burst.", otherwise = "0")
-            long iops_wr_max,
-
-            @Argument(value = "The duration of a `bps_max` burst, in seconds.", otherwise = "1")
-            long bps_max_length,
-
-            @Argument(value = "The duration of a `bps_rd_max` burst, in seconds.", otherwise = "1")
-            long bps_rd_max_length,
-
-            @Argument(value = "The duration of a `bps_wr_max` burst, in seconds.", otherwise = "1")
-            long bps_wr_max_length,
-
-            @Argument(value = "The duration of an `iops_max` burst, in seconds.", otherwise = "1")
-            long iops_max_length,
-
-            @Argument(value = "The duration of an `iops_rd_max` burst, in seconds.", otherwise = "1")
-            long iops_rd_max_length,
-
-            @Argument(value = "The duration of an `iops_wr_max` burst, in seconds.", otherwise = "1")
-            long iops_wr_max_length,
-
-            @Argument(value = "The request size in bytes that counts as one operation.", otherwise = "0")
-            long iops_size,
-
-            @Argument("The throttle group, whose disks share the limits. Default: a group for this disk only.")
-            @Nullable
-            String group) {
+            long bps_rd,
+            long bps_wr,
+            long iops,
+            long iops_rd,
+            long iops_wr,
+            @Argument(otherwise = "0") long bps_max,
+            @Argument(otherwise = "0") long bps_rd_max,
+            @Argument(otherwise = "0") long bps_wr_max,
+            @Argument(otherwise = "0") long iops_max,
+            @Argument(otherwise = "0") long iops_rd_max,
+            @Argument(otherwise = "0") long iops_wr_max,
+            @Argument(otherwise = "1") long bps_max_length,
+            @Argument(otherwise = "1") long bps_rd_max_length,
+            @Argument(otherwise = "1") long bps_wr_max_length,
+            @Argument(otherwise = "1") long iops_max_length,
+            @Argument(otherwise = "1") long iops_rd_max_length,
+            @Argument(otherwise = "1") long iops_wr_max_length,
+            @Argument(otherwise = "0") long iops_size,
+            @Nullable String group) {
         /// @throws IllegalArgumentException if the limits conflict
         private Limits limits() {
             return new Limits(
