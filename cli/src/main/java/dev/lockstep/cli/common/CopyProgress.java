@@ -10,45 +10,55 @@ import java.util.concurrent.TimeUnit;
 import java.util.function.LongSupplier;
 import org.jspecify.annotations.Nullable;
 
-/// Reports the progress of a copy: as a bar on standard error, or as `N/100` lines on a file descriptor.
+/// Reports the progress of a copy or a comparison from a thread of its own.
 public final class CopyProgress implements AutoCloseable {
     /// The value that selects a progress bar instead of a file descriptor.
     public static final String BAR = "bar";
 
+    /// The form of the reports.
+    public enum Style {
+        NONE,
+        BAR,
+        /// Lines of the form `N/100`, on a stream that is closed at the end.
+        LINES,
+        /// ` (12.34/100%)`, repeatedly on one line.
+        QEMU
+    }
+
     private static final int PERIOD_MILLIS = 200;
-    private static final int WHOLE = 100;
+    private static final double WHOLE = 100;
     private static final int BAR_COLUMNS = 40;
 
     private final PrintStream output;
-    private final boolean bar;
+    private final Style style;
     private final LongSupplier doneBytes;
     private final long totalBytes;
     private final CountDownLatch ended = new CountDownLatch(1);
-    private final Thread thread;
-    private int reportedPercent = -1;
-
-    private CopyProgress(PrintStream output, boolean bar, LongSupplier doneBytes, long total) {
-        this.output = output;
-        this.bar = bar;
-        this.doneBytes = doneBytes;
-        this.totalBytes = total;
-        thread = Thread.ofVirtual().name("progress").start(this::reportPeriodically);
-    }
+    private final @Nullable Thread thread;
+    private String reported = "";
+    private boolean isComplete;
 
     /// Starts reporting.
     ///
+    /// @param totalBytes 0 if it is unknown
+    public CopyProgress(PrintStream output, Style style, LongSupplier doneBytes, long totalBytes) {
+        this.output = output;
+        this.style = style;
+        this.doneBytes = doneBytes;
+        this.totalBytes = totalBytes;
+        thread =
+                style == Style.NONE ? null : Thread.ofVirtual().name("progress").start(this::reportPeriodically);
+    }
+
+    /// Starts reporting as `--progress` asks.
+    ///
     /// @param where [#BAR], the number of an open descriptor, or null for no report
-    /// @param total the number of bytes, or 0 if it is unknown
-    public static @Nullable CopyProgress start(@Nullable String where, LongSupplier done, long total)
-            throws IOException {
-        if (where == null) {
-            return null;
-        }
-        if (where.equals(BAR)) {
-            return new CopyProgress(System.err, true, done, total);
+    public static CopyProgress start(@Nullable String where, LongSupplier done, long total) throws IOException {
+        if (where == null || where.equals(BAR)) {
+            return new CopyProgress(System.err, where == null ? Style.NONE : Style.BAR, done, total);
         }
         PrintStream stream = new PrintStream(Files.newOutputStream(descriptor(where), StandardOpenOption.APPEND), true);
-        return new CopyProgress(stream, false, done, total);
+        return new CopyProgress(stream, Style.LINES, done, total);
     }
 
     /// Validates the argument of `--progress` before the copy begins.
@@ -62,53 +72,60 @@ public final class CopyProgress implements AutoCloseable {
         return Path.of("/proc/self/fd").resolve(number);
     }
 
+    public double percent() {
+        return totalBytes == 0 ? 0 : WHOLE * doneBytes.getAsLong() / totalBytes;
+    }
+
     private void reportPeriodically() {
         try {
             do {
-                report(totalBytes == 0 ? 0 : (int) (doneBytes.getAsLong() * WHOLE / totalBytes));
+                report(percent());
             } while (!ended.await(PERIOD_MILLIS, TimeUnit.MILLISECONDS));
         } catch (InterruptedException _) {
             Thread.currentThread().interrupt();
         }
     }
 
-    private void report(int percent) {
-        if (percent == reportedPercent) {
-            return;
+    private void report(double percent) {
+        int columns = (int) (percent * BAR_COLUMNS / WHOLE);
+        String text = switch (style) {
+            case NONE -> "";
+            case BAR ->
+                "\r%3d%% [%s%s]".formatted((int) percent, "*".repeat(columns), "-".repeat(BAR_COLUMNS - columns));
+            case LINES -> (int) percent + "/100\n";
+            case QEMU -> "    (%3.2f/100%%)\r".formatted(percent);
+        };
+        if (!text.equals(reported)) {
+            reported = text;
+            output.print(text);
+            output.flush();
         }
-        reportedPercent = percent;
-        if (bar) {
-            int columns = percent * BAR_COLUMNS / WHOLE;
-            output.printf("\r%3d%% [%s%s]", percent, "*".repeat(columns), "-".repeat(BAR_COLUMNS - columns));
-        } else {
-            output.println(percent + "/" + WHOLE);
-        }
-        output.flush();
     }
 
-    /// Reports 100 %.
-    public void complete() throws InterruptedException {
-        stop();
-        report(WHOLE);
-    }
-
-    private void stop() throws InterruptedException {
-        ended.countDown();
-        thread.join();
+    /// Makes the last report 100 %.
+    public void complete() {
+        isComplete = true;
     }
 
     /// Stops reporting.
     @Override
     public void close() {
+        if (thread == null) {
+            return;
+        }
+        ended.countDown();
         try {
-            stop();
+            thread.join();
         } catch (InterruptedException _) {
             Thread.currentThread().interrupt();
         }
-        if (bar) {
-            output.println();
-        } else {
+        if (isComplete) {
+            report(WHOLE);
+        }
+        if (style == Style.LINES) {
             output.close();
+        } else {
+            output.println();
         }
     }
 }

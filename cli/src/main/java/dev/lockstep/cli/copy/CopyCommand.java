@@ -166,9 +166,7 @@ public final class CopyCommand implements Callable<Integer> {
             if (destination.flush()) {
                 target.gate().flush();
             }
-            if (reporter != null) {
-                reporter.complete();
-            }
+            reporter.complete();
         }
         if (verify) {
             Comparison comparison =

@@ -82,9 +82,7 @@ record CopyStreams(CopyOptions options, @Nullable String progress, boolean flush
     private void runWithProgress(StreamCopy copy, long total, Action action) throws IOException, InterruptedException {
         try (CopyProgress reporter = CopyProgress.start(progress, copy::doneBytes, total)) {
             action.run();
-            if (reporter != null) {
-                reporter.complete();
-            }
+            reporter.complete();
         }
     }
 

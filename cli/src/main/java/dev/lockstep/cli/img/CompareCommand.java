@@ -6,6 +6,7 @@ import dev.lockstep.block.copy.Comparison;
 import dev.lockstep.block.copy.CopyOptions;
 import dev.lockstep.block.copy.ZeroSearch;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.cli.common.CopyProgress;
 import dev.lockstep.image.OpenImage;
 import dev.lockstep.image.switches.NamedImage;
 import java.io.IOException;
@@ -152,8 +153,8 @@ final class CompareCommand implements Callable<Integer> {
         Gate longer = left.size() == total ? left : right;
         Comparison comparison = new Comparison(left, right, common, CopyOptions.DEFAULT);
         ZeroSearch tail = new ZeroSearch(longer, common, total, CopyOptions.DEFAULT);
-        try (PercentProgress reporting =
-                new PercentProgress(progress && !quiet, () -> comparison.doneBytes() + tail.doneBytes(), total)) {
+        try (CopyProgress reporting =
+                PercentProgress.start(progress && !quiet, () -> comparison.doneBytes() + tail.doneBytes(), total)) {
             OptionalLong differing = comparison.run();
             if (differing.isEmpty()) {
                 differing = tail.run();

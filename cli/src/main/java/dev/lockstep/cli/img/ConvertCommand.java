@@ -7,6 +7,7 @@ import dev.lockstep.block.copy.CopyOptions;
 import dev.lockstep.block.copy.DeviceCopy;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Node;
+import dev.lockstep.cli.common.CopyProgress;
 import dev.lockstep.cli.img.TargetArguments.Source;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.NeededFiles;
@@ -170,7 +171,7 @@ final class ConvertCommand implements Callable<Integer> {
         target.beginOverwrite(spec, source, made, interruption);
         DeviceCopy copy =
                 new DeviceCopy(source.disk(), copying.sink(made.gate(), options), bytes, options, made.writeBehind());
-        try (PercentProgress shown = new PercentProgress(reporting.progress(), copy::doneBytes, bytes)) {
+        try (CopyProgress shown = PercentProgress.start(reporting.progress(), copy::doneBytes, bytes)) {
             interruption.run(copy);
             shown.complete();
         }

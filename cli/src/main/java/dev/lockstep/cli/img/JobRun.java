@@ -2,6 +2,7 @@ package dev.lockstep.cli.img;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.job.Job;
+import dev.lockstep.cli.common.CopyProgress;
 
 /// Runs a job in the foreground.
 final class JobRun {
@@ -13,7 +14,7 @@ final class JobRun {
     static void run(Job job, boolean progress) throws BlockException {
         try (Interruption interruption = new Interruption()) {
             interruption.stops(() -> job.cancel(Interruption.failure()));
-            try (PercentProgress reporting = new PercentProgress(progress, job::doneBytes, job.totalBytes())) {
+            try (CopyProgress reporting = PercentProgress.start(progress, job::doneBytes, job.totalBytes())) {
                 job.run();
                 reporting.complete();
             }

@@ -7,6 +7,7 @@ import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.block.quorum.ChildStatus;
 import dev.lockstep.block.quorum.QuorumDevice;
+import dev.lockstep.cli.common.CopyProgress;
 import dev.lockstep.image.Drivers;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.OpenImage;
@@ -33,7 +34,7 @@ final class QuorumCheck {
                 prefer == null ? tree : tree.with("prefer", prefer), inherited, Drivers.all(quorum.objects()))) {
             QuorumDevice device = Objects.requireNonNull(image.find(QuorumDevice.class));
             long undecided;
-            try (PercentProgress progress = new PercentProgress(showsProgress, steps::get, STEPS)) {
+            try (CopyProgress progress = PercentProgress.start(showsProgress, steps::get, STEPS)) {
                 undecided = how.run(device, (done, total) -> steps.set((long) ((double) done / total * STEPS)));
                 progress.complete();
             }

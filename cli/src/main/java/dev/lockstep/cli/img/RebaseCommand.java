@@ -17,6 +17,7 @@ import dev.lockstep.block.open.OriginRecord;
 import dev.lockstep.block.overlay.BufferOverlay;
 import dev.lockstep.block.qcow2.Qcow2Device;
 import dev.lockstep.block.qcow2.layout.Feature;
+import dev.lockstep.cli.common.CopyProgress;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.ImageText;
 import dev.lockstep.image.NeededFiles;
@@ -134,7 +135,7 @@ final class RebaseCommand implements Callable<Integer> {
                     gate.flush();
                 }
             }
-            try (PercentProgress shown = new PercentProgress(reporting.progress() && unsafe, () -> 0, 0)) {
+            try (CopyProgress shown = PercentProgress.start(reporting.progress() && unsafe, () -> 0, 0)) {
                 OverlayRecords.changeBacking(
                         opened.graph(), opened.image(), name(), name() == null ? null : backingFormat);
                 if (unsafe) {

@@ -165,9 +165,7 @@ record QuorumSession(
                 throw new IOException(
                         mayContinue ? error + ". If the server has stopped, its next start continues the copy" : error);
             }
-            if (bar != null) {
-                bar.complete();
-            }
+            bar.complete();
         } catch (InterruptedException e) {
             // A job that has succeeded meanwhile has changed the quorum, so its result is still reported.
             if (cancel(id).has("error")) {
