@@ -4,6 +4,7 @@ import dev.lockstep.block.QemuLink;
 import dev.lockstep.image.Drivers;
 import dev.lockstep.qmp.BuildVersion;
 import dev.lockstep.qmp.QmpServer;
+import java.io.FileDescriptor;
 import java.io.FileOutputStream;
 import java.io.IOException;
 import java.nio.charset.StandardCharsets;
@@ -156,7 +157,7 @@ public record CalledAs(String name) {
 
     /// Installs [StandardError], which also translates the messages if the program runs under a QEMU name.
     public void installTranslation() {
-        System.setErr(new StandardError());
+        System.setErr(new StandardError(new FileOutputStream(FileDescriptor.err)));
         if (isQemuName()) {
             nameProcess();
         }

@@ -1,8 +1,6 @@
 package dev.lockstep.cli.common;
 
 import dev.lockstep.block.text.ControlCharacters;
-import java.io.FileDescriptor;
-import java.io.FileOutputStream;
 import java.io.OutputStream;
 import java.io.PrintStream;
 import java.nio.charset.StandardCharsets;
@@ -18,11 +16,7 @@ public final class StandardError extends PrintStream {
     /// The progress display in the current line, with its carriage return; empty if there is none. Guarded by `this`.
     private String progress = "";
 
-    public StandardError() {
-        this(new FileOutputStream(FileDescriptor.err));
-    }
-
-    StandardError(OutputStream target) {
+    public StandardError(OutputStream target) {
         super(target, true, StandardCharsets.UTF_8);
     }
 

@@ -224,7 +224,7 @@ public final class ExportCommands {
                         export, new NodeSpace(graph, nodes, edge), asked.fuse().options(), () -> table.end(entry))
                 : asked.vhostUser()
                         .listen(
-                                _ -> new NodeSession(graph, edge, export, asked.writethrough(), runId),
+                                (_, _) -> new NodeSession(graph, edge, export, asked.writethrough(), runId),
                                 server::descriptor);
         try {
             table.add(entry, endpoint, List.of());

@@ -3,6 +3,7 @@ package dev.lockstep.export.vhost;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.nbd.Export;
+import java.util.function.BooleanSupplier;
 import org.jspecify.annotations.Nullable;
 
 /// The use of a disk by one connection of a front end. Thread-safe.
@@ -16,7 +17,8 @@ public interface DiskSession extends AutoCloseable {
         /// Opens a session. May wait until the disk is known.
         ///
         /// @param processId the front end's; 0 if it is unknown
-        DiskSession open(int processId) throws BlockException;
+        /// @param hasHungUp whether the connection has ended, so that no request in flight is answered
+        DiskSession open(int processId, BooleanSupplier hasHungUp) throws BlockException;
     }
 
     /// A period in which the disk loses no acknowledged write. A request is repeated if its lease ends before it has
@@ -60,9 +62,6 @@ public interface DiskSession extends AutoCloseable {
 
     /// Waits for a lease.
     Lease awaitLease() throws BlockException;
-
-    /// Records that the front end is gone, and receives the result of no request in flight. Does not block.
-    default void hangUp() {}
 
     /// Ends the session. No request is in flight.
     @Override

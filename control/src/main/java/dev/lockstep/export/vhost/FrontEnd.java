@@ -69,7 +69,6 @@ final class FrontEnd implements VirtQueue.Device, AutoCloseable {
     private final String name;
     private final UnixSocket socket;
     private final DeviceOptions options;
-    private final DiskSession session;
     private final GuestDisk disk;
     private final GuestMemory memory = new GuestMemory();
     private final AtomicLong heldBytes = new AtomicLong();
@@ -95,7 +94,6 @@ final class FrontEnd implements VirtQueue.Device, AutoCloseable {
         this.name = name;
         this.socket = socket;
         this.options = options;
-        this.session = session;
         disk = new GuestDisk(session);
         queues = IntStream.range(0, (int) options.queues())
                 .mapToObj(index -> new VirtQueue(this, index))
@@ -408,7 +406,6 @@ final class FrontEnd implements VirtQueue.Device, AutoCloseable {
     @Override
     public void close() {
         socket.close();
-        session.hangUp();
         queues.forEach(VirtQueue::close);
         setBackChannel(null);
         try (memory;

@@ -146,7 +146,7 @@ public final class VhostUserServer implements Endpoint {
     private void serve(UnixSocket socket) {
         client = socket;
         try (socket;
-                DiskSession session = disk.open(socket.peerProcessId());
+                DiskSession session = disk.open(socket.peerProcessId(), () -> !socket.isOpen());
                 FrontEnd connection = new FrontEnd(name, socket, session, options)) {
             frontEnd = connection;
             if (!closing) {

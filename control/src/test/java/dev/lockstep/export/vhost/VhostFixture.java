@@ -166,7 +166,7 @@ abstract class VhostFixture {
                 return lease;
             }
         };
-        server = VhostUserServer.listen(socket, _ -> session, new DeviceOptions("serial", 512, 2));
+        server = VhostUserServer.listen(socket, (_, _) -> session, new DeviceOptions("serial", 512, 2));
     }
 
     /// Also checks that the server has released all shared memory.

@@ -7,7 +7,6 @@ import dev.lockstep.block.RangeSet;
 import dev.lockstep.block.RangeSet.Run;
 import dev.lockstep.block.checksum.ChecksumFile;
 import java.nio.ByteBuffer;
-import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.HashMap;
 import java.util.IdentityHashMap;
@@ -19,7 +18,7 @@ final class Matches {
     /// Where the table is valid, so that data without its checksum is wrong.
     final RangeSet checked = new RangeSet();
 
-    private final Map<Voter, RangeSet> matching = new HashMap<>();
+    private final Map<Voter, Content> contents = new HashMap<>();
 
     /// What one or more children have returned: the checksum of each block, and where those are the stored ones.
     @SuppressWarnings("ArrayRecordComponent")
@@ -39,7 +38,6 @@ final class Matches {
         checked.addAll(io.ledger.checks.checkedRanges(first, end));
         // Equal contents share a buffer, so each is checksummed once.
         var distinct = new IdentityHashMap<ByteBuffer, Content>();
-        List<Content> ofMembers = new ArrayList<>();
         for (Voter voter : io.ledger.voters()) {
             ByteBuffer data = readings.of(voter, 0, length);
             if (data != null) {
@@ -47,10 +45,7 @@ final class Matches {
                     ByteBuffer inner = data.slice((int) (first - offset), (int) (end - first));
                     return new Content(ChecksumFile.checksums(inner), new RangeSet());
                 });
-                matching.put(voter, content.matching);
-                if (voter.isMember()) {
-                    ofMembers.add(content);
-                }
+                contents.put(voter, content);
             }
         }
         List<Content> found = List.copyOf(distinct.values());
@@ -63,8 +58,7 @@ final class Matches {
             long block = blocks.first() + index;
             Run bytes = new Run(block * BLOCK_BYTES, Math.min(end, (block + 1) * BLOCK_BYTES));
             if (!checked.intersects(bytes.first(), bytes.end())) {
-                boolean mayBeOld =
-                        io.ledger.checks.isUnconfirmed(bytes) && mayBeOverwritten(io, ofMembers, index, stored[index]);
+                boolean mayBeOld = io.ledger.checks.isUnconfirmed(bytes) && mayBeOverwritten(io, index, stored[index]);
                 if (!mayBeOld && io.checksums.breaksTie(stored[index], bytes)) {
                     boolean _ = match(found, index, stored[index], bytes);
                 }
@@ -81,10 +75,12 @@ final class Matches {
     }
 
     /// Whether the members that do not show a block's checksum are enough for a write of another server.
-    private static boolean mayBeOverwritten(ChildIo io, List<Content> ofMembers, int index, int checksum) {
-        long witnesses =
-                ofMembers.stream().filter(it -> it.checksums[index] == checksum).count();
-        return io.ledger.members().size() - witnesses >= io.settings.threshold();
+    private boolean mayBeOverwritten(ChildIo io, int index, int checksum) {
+        long others = io.ledger.members().stream()
+                .map(contents::get)
+                .filter(it -> it == null || it.checksums[index] != checksum)
+                .count();
+        return others >= io.settings.threshold();
     }
 
     /// Notes the contents whose block has a checksum, and returns whether there are any.
@@ -100,6 +96,7 @@ final class Matches {
     }
 
     RangeSet of(Voter voter) {
-        return matching.getOrDefault(voter, new RangeSet());
+        Content content = contents.get(voter);
+        return content == null ? new RangeSet() : content.matching;
     }
 }

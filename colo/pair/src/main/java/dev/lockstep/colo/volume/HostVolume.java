@@ -29,6 +29,7 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.function.BooleanSupplier;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
@@ -251,11 +252,11 @@ public final class HostVolume implements ServedVolume {
     public void serveVhostUser(String disk, String serial, Path socket) throws IOException {
         clients.add(VhostUserServer.listen(
                 socket,
-                process -> openSession(disk, process),
+                (process, hasHungUp) -> openSession(disk, process, hasHungUp),
                 new DeviceOptions(serial, SECTOR_BYTES, DeviceOptions.QUEUES_MAX)));
     }
 
-    private VolumeSession openSession(String disk, int processId) throws BlockException {
+    private VolumeSession openSession(String disk, int processId, BooleanSupplier hasHungUp) throws BlockException {
         if (clients.list().isEmpty()) {
             forwarder.pollSoon();
             try {
@@ -264,7 +265,7 @@ public final class HostVolume implements ServedVolume {
                 Thread.currentThread().interrupt();
             }
         }
-        return new VolumeSession(volume, clients, disk, processId, () -> replica.survivesKill());
+        return new VolumeSession(volume, clients, disk, processId, hasHungUp, () -> replica.survivesKill());
     }
 
     /// Forwards all requests from now on.

@@ -32,8 +32,6 @@ final class VolumeSession implements DiskSession {
     /// Whether the front end has ended the session. Its socket is local, so only this node's stop can break it.
     private volatile boolean closedByFrontEnd;
 
-    private volatile boolean hasHungUp;
-
     /// Guards changes of `connection`.
     private final ReentrantLock lock = new ReentrantLock();
 
@@ -41,10 +39,16 @@ final class VolumeSession implements DiskSession {
 
     /// @param processId the front end's; 0 if it is unknown
     /// @param survivesKill whether this host's disks keep their unflushed writes when the process is killed
-    VolumeSession(Volume volume, ClientServer server, String disk, int processId, BooleanSupplier survivesKill)
+    VolumeSession(
+            Volume volume,
+            ClientServer server,
+            String disk,
+            int processId,
+            BooleanSupplier hasHungUp,
+            BooleanSupplier survivesKill)
             throws BlockException {
         origin = new WriterProcesses.Origin(
-                () -> ProcessHandle.of(processId).orElse(null), () -> closedByFrontEnd, () -> hasHungUp, null);
+                () -> ProcessHandle.of(processId).orElse(null), () -> closedByFrontEnd, hasHungUp, null);
         this.volume = volume;
         this.server = server;
         this.disk = disk;
@@ -239,11 +243,6 @@ final class VolumeSession implements DiskSession {
         } finally {
             lock.unlock();
         }
-    }
-
-    @Override
-    public void hangUp() {
-        hasHungUp = true;
     }
 
     @Override
