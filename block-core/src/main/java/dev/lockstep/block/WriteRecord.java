@@ -35,6 +35,9 @@ public final class WriteRecord {
 
         /// Waits until this reply or another one has arrived on its connection, and reads all that have.
         void readConnection();
+
+        /// Reads the replies that have arrived on its connection. It blocks only if one has arrived in part.
+        default void pollConnection() {}
     }
 
     /// What a write needs next.

@@ -103,6 +103,11 @@ final class ClientRequest implements Pending, WriteRecord.Reply {
         return command == NbdProtocol.CMD_READ || SiteCommand.returnsData(command);
     }
 
+    /// Whether its reply has data or extents.
+    boolean hasReplyPayload() {
+        return receivesData() || command == NbdProtocol.CMD_BLOCK_STATUS;
+    }
+
     /// Whether its payload is sent.
     boolean sendsPayload() {
         return isWrite(command) || command == NOTHING || (flags & NbdProtocol.CMD_FLAG_PAYLOAD_LEN) != 0;
@@ -262,6 +267,11 @@ final class ClientRequest implements Pending, WriteRecord.Reply {
             boolean _ = Thread.interrupted();
         }
         reader = null;
+    }
+
+    @Override
+    public void pollConnection() {
+        connection.replies().poll();
     }
 
     private boolean isDone() {

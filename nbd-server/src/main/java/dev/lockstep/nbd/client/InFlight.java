@@ -21,6 +21,9 @@ final class InFlight {
     private final AtomicInteger sequence = new AtomicInteger();
     private final AtomicLong sentBytes = new AtomicLong();
 
+    /// The requests whose replies have a payload.
+    private final AtomicInteger queries = new AtomicInteger();
+
     InFlight(int max) {
         slots = new AtomicReferenceArray<>(max);
         free = new Semaphore(max);
@@ -43,6 +46,9 @@ final class InFlight {
 
     private void place(ClientRequest request) {
         sentBytes.addAndGet(request.sentBytes());
+        if (request.hasReplyPayload()) {
+            queries.incrementAndGet();
+        }
         int number = sequence.getAndIncrement();
         int slot = Integer.remainderUnsigned(number, slots.length());
         while (true) {
@@ -58,6 +64,9 @@ final class InFlight {
     void remove(ClientRequest request) {
         if (slots.compareAndSet((int) request.cookie & SLOT_MASK, request, null)) {
             sentBytes.addAndGet(-request.sentBytes());
+            if (request.hasReplyPayload()) {
+                queries.decrementAndGet();
+            }
             free.release();
         }
     }
@@ -90,6 +99,11 @@ final class InFlight {
     /// Returns the size of the requests on the wire, which is the most that the socket still has to send.
     long sentBytes() {
         return sentBytes.get();
+    }
+
+    /// Whether a reply is due that has a payload, and so can be long.
+    boolean awaitsData() {
+        return queries.get() > 0;
     }
 
     int count() {

@@ -42,6 +42,11 @@ final class Incoming {
         return input.isEmpty();
     }
 
+    /// Whether the connection has bytes that have not been received.
+    boolean hasArrived() {
+        return input.hasArrived();
+    }
+
     /// Handles one reply or one chunk of it.
     void readReply() throws IOException {
         replies.setRelease(replies.getPlain() + 1);

@@ -5,6 +5,7 @@ import dev.lockstep.nbd.tls.TlsChannel;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.channels.ByteChannel;
+import java.nio.channels.Channels;
 import java.nio.channels.GatheringByteChannel;
 import java.nio.channels.SocketChannel;
 import javax.net.ssl.SSLEngine;
@@ -24,6 +25,11 @@ interface Link extends ByteChannel, GatheringByteChannel {
 
     /// Returns the underlying socket.
     SocketChannel socket();
+
+    /// Whether bytes have arrived that have not been read. Only the reader calls this.
+    default boolean hasInput() throws IOException {
+        return Channels.newInputStream(socket()).available() > 0;
+    }
 
     /// Returns whether the peer's host has stopped acknowledging data.
     default boolean isHostGone() {
@@ -53,6 +59,11 @@ interface Link extends ByteChannel, GatheringByteChannel {
         @Override
         public SocketChannel socket() {
             return below.socket();
+        }
+
+        @Override
+        public boolean hasInput() throws IOException {
+            return tls.hasInput() || below.hasInput();
         }
 
         @Override

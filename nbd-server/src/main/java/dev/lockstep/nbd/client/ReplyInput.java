@@ -36,6 +36,16 @@ final class ReplyInput {
         return !buffer.hasRemaining();
     }
 
+    /// Whether the link has bytes to read.
+    boolean hasArrived() {
+        try {
+            return link.hasInput();
+        } catch (IOException _) {
+            // The read reports the failure.
+            return true;
+        }
+    }
+
     /// Returns the buffer with at least `bytes` in it, which the caller consumes with relative
     /// gets before it calls another method.
     ///

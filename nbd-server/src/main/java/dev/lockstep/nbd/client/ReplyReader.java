@@ -103,6 +103,13 @@ final class ReplyReader {
                 && tryReadUntil(() -> (request.isSettled() || incoming.replies() > before) && incoming.isDrained());
     }
 
+    /// Reads the replies that have arrived, unless one of them may be long or another thread is reading.
+    void poll() {
+        long before = incoming.replies();
+        boolean _ = !inFlight.awaitsData()
+                && tryReadUntil(() -> incoming.isDrained() && (incoming.replies() > before || !incoming.hasArrived()));
+    }
+
     private boolean tryReadUntil(BooleanSupplier isEnough) {
         if (!taken.compareAndSet(false, true)) {
             wanted = true;

@@ -197,6 +197,11 @@ public final class TlsChannel implements ByteChannel, GatheringByteChannel {
         return new TlsException("TLS failed: " + TlsFailure.words(cause), cause);
     }
 
+    /// Whether bytes have been taken from the socket that have not been read. Only the reader calls this.
+    public boolean hasInput() {
+        return decrypted.hasRemaining() || received.hasRemaining();
+    }
+
     /// Whether the next record can be processed without waiting.
     private boolean hasRecord() {
         return received.remaining() >= TlsRecord.bytes(received);

@@ -26,10 +26,17 @@ import dev.lockstep.block.quorum.vote.ChildSource;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.Exports;
+import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.nbd.client.RemoteOptions;
 import dev.lockstep.nbd.server.NbdServer;
 import java.io.IOException;
+import java.io.InputStream;
+import java.io.OutputStream;
+import java.net.InetAddress;
+import java.net.ServerSocket;
+import java.net.Socket;
+import java.net.URI;
 import java.nio.ByteBuffer;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -40,6 +47,7 @@ import java.util.List;
 import java.util.Random;
 import java.util.Set;
 import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.FutureTask;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicInteger;
 import org.junit.jupiter.api.AfterEach;
@@ -63,6 +71,11 @@ class RecordedWritesTest {
     private QuorumDevice quorum;
     private Export served;
 
+    /// Makes the [#relay] pass on only the first byte of the next reply, until `thawed`.
+    private volatile boolean cutsReply;
+
+    private final CountDownLatch replyCut = new CountDownLatch(1);
+
     private final class Disk extends FilterDevice {
         final AtomicInteger blockingWrites = new AtomicInteger();
         final AtomicInteger hungWrites = new AtomicInteger();
@@ -85,6 +98,10 @@ class RecordedWritesTest {
             if (fails) {
                 throw new BlockException(BlockException.Kind.IO, "the drive has failed");
             }
+            if (cutsReply && equals(disks.getFirst())) {
+                // The loop then finds the first byte directly after this write.
+                boolean _ = Uninterruptible.await(() -> replyCut.await(1, TimeUnit.MINUTES));
+            }
             if (hangs) {
                 int before = source.hashCode();
                 hungWrites.incrementAndGet();
@@ -99,8 +116,9 @@ class RecordedWritesTest {
 
     private RemoteDevice start(BlockDevice first, int slots) throws IOException {
         Export far = new Export("far", disks.get(REMOTE));
-        RemoteDevice remote =
-                keep(RemoteDevice.open(RemoteOptions.of(serve(far).uri(far)).withMaxInFlight(slots)));
+        NbdUri relayed =
+                NbdUri.parse("nbd://127.0.0.1:%d/far".formatted(relay(serve(far).uri(far))));
+        RemoteDevice remote = keep(RemoteDevice.open(RemoteOptions.of(relayed).withMaxInFlight(slots)));
         List<BlockDevice> devices = List.of(first, disks.get(1), remote);
         List<ChildSource> children = new ArrayList<>();
         devices.forEach(it -> children.add(new OwnedChild(new QuorumChild("c" + children.size(), new Gate(it)))));
@@ -117,6 +135,37 @@ class RecordedWritesTest {
         served = new Export("quorum", quorum);
         server = serve(served, other);
         return connect(served);
+    }
+
+    /// Forwards one connection to a server, and returns the port for it.
+    private int relay(NbdUri target) throws IOException {
+        ServerSocket listener = keep(new ServerSocket(0, 1, InetAddress.getLoopbackAddress()));
+        int port = URI.create(target.toString()).getPort();
+        Socket far = keep(new Socket(InetAddress.getLoopbackAddress(), port));
+        far.setTcpNoDelay(true);
+        Thread.startVirtualThread(new FutureTask<>(() -> {
+            try (Socket near = listener.accept()) {
+                near.setTcpNoDelay(true);
+                Thread.startVirtualThread(
+                        new FutureTask<>(() -> near.getInputStream().transferTo(far.getOutputStream())));
+                forwardReplies(far.getInputStream(), near.getOutputStream());
+                return null;
+            }
+        }));
+        return listener.getLocalPort();
+    }
+
+    private void forwardReplies(InputStream from, OutputStream to) throws IOException, InterruptedException {
+        byte[] bytes = new byte[1 << 16];
+        for (int count = from.read(bytes); count > 0; count = from.read(bytes)) {
+            int sent = cutsReply ? 1 : 0;
+            if (sent > 0) {
+                to.write(bytes[0]);
+                replyCut.countDown();
+                thawed.await();
+            }
+            to.write(bytes, sent, count - sent);
+        }
     }
 
     private NbdServer serve(Export... exports) throws IOException {
@@ -243,6 +292,22 @@ class RecordedWritesTest {
         await().until(() -> hung.hungWrites.get() == 0);
         assertFalse(hung.hasSourceChanged);
         assertArrayEquals(content, DiskModel.read(client, 0, content.length));
+    }
+
+    @Slow
+    @Test
+    void a_peer_that_stops_within_a_reply_times_out() throws IOException {
+        RemoteDevice client = start(disks.getFirst(), 64);
+        for (int count = 0; count < 100; count++) {
+            client.write(0, ByteBuffer.wrap(block()), WriteFlag.NONE);
+        }
+        cutsReply = true;
+        byte[] content = block();
+
+        client.write(0, ByteBuffer.wrap(content), WriteFlag.NONE);
+
+        assertEquals(ChildStatus.State.OFFLINE, quorum.status().get(REMOTE).state());
+        assertArrayEquals(content, DiskModel.read(client, 0, BLOCK));
     }
 
     @Test

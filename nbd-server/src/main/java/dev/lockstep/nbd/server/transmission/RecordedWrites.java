@@ -3,9 +3,11 @@ package dev.lockstep.nbd.server.transmission;
 import dev.lockstep.block.WriteRecord.Progress;
 import dev.lockstep.block.WriteRecord.Reply;
 import dev.lockstep.unix.LoopThreads.LeadLost;
+import dev.lockstep.unix.Spinner;
 import dev.lockstep.unix.Watchdog;
 import io.netty.channel.EventLoop;
 import java.nio.ByteBuffer;
+import java.time.Duration;
 import java.util.ArrayDeque;
 import java.util.ArrayList;
 import java.util.Deque;
@@ -13,13 +15,15 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.RejectedExecutionException;
+import java.util.concurrent.TimeUnit;
 import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
 /// The small writes of one connection that run without a thread, each as a [WriteRecord]. Confined to the event loop.
 ///
-/// A tick starts its writes, sends once to each peer, writes the local copies, and answers what has completed. While
-/// replies are outstanding, one job of the loop reads them, and causes the next tick.
+/// A tick starts its writes, sends once to each peer, writes the local copies, reads the replies that have arrived,
+/// and answers what has completed. If the peers have recently replied within [#REPLY_SPIN], further ticks poll for the
+/// other replies. Otherwise one job of the loop waits for them, and causes the next tick.
 ///
 /// A write gets a thread as soon as it must wait for anything else. So do all writes when the [Watchdog] finds that a
 /// call hangs or a peer is late. The time-outs of the devices begin then.
@@ -27,13 +31,18 @@ final class RecordedWrites {
     /// A larger write costs more than its threads, which let its copies use several cores.
     private static final int WRITE_BYTES_MAX = InlineIo.PIECE_BYTES;
 
+    /// The longest poll for a reply. A peer in the same rack replies sooner, and waking a thread can take as long.
+    private static final Duration REPLY_SPIN = Duration.ofNanos(300_000);
+
     private final EventLoop loop;
     private final BlockingJobs jobs;
     private final LoopBuffers buffers = LoopBuffers.current();
     private final Consumer<List<Request>> answer;
     private final Consumer<List<Request>> startThreads;
     private final Runnable tick = this::tick;
+    private final Runnable poll = this::poll;
     private final Runnable takeOver = this::takeOver;
+    private final Spinner spinner = new Spinner(REPLY_SPIN);
 
     // A write is in one of these, in this order, unless a call is using it.
     private final Deque<Request> arrived = new ArrayDeque<>();
@@ -46,6 +55,9 @@ final class RecordedWrites {
     private boolean isReading;
 
     private boolean isReaderLate;
+
+    /// Whether a call of [#poll] is due.
+    private boolean isPolling;
 
     /// Whether a call has lost the lead, and has not returned. A connection therefore holds one such thread at most.
     private boolean hasLateCall;
@@ -89,16 +101,46 @@ final class RecordedWrites {
             call(null, started.getFirst().record()::writeLocally);
             waiting.add(started.remove());
         }
+        readReplies();
         for (int count = waiting.size(); count > 0; count--) {
             advance(waiting.remove());
         }
         buffers.stalls.endTick();
         if (!started.isEmpty()) {
             jobs.defer(tick);
-        } else if (!waiting.isEmpty() && !isReading && !startReading()) {
-            blockAll();
+        } else if (!waiting.isEmpty() && !isReading && !isPolling) {
+            awaitReplies();
         }
         passOn();
+    }
+
+    /// Reads what has arrived from the peers that the oldest write waits for.
+    private void readReplies() {
+        if (isReading || waiting.isEmpty()) {
+            return;
+        }
+        for (Reply reply : waiting.getFirst().record().replies()) {
+            if (reply.progress() == Progress.WAITING) {
+                call(null, reply::pollConnection);
+            }
+        }
+    }
+
+    private void awaitReplies() {
+        if (buffers.polls && spinner.keepsPolling(System.nanoTime())) {
+            isPolling = true;
+            // Unlike a plain task, it lets the loop poll its sockets first.
+            loop.schedule(poll, 0, TimeUnit.NANOSECONDS);
+        } else if (!startReading()) {
+            blockAll();
+        }
+    }
+
+    @SuppressWarnings("ThreadPriorityCheck") // A peer on this host may need the core; nothing relies on it.
+    private void poll() {
+        isPolling = false;
+        Thread.yield();
+        jobs.defer(tick);
     }
 
     private void advance(Request write) {
@@ -108,14 +150,13 @@ final class RecordedWrites {
             case REPLIED -> {
                 call(write, write.record()::advance);
                 started.add(write);
+                spinner.foundWork(System.nanoTime());
             }
             case COMPLETE -> {
                 call(write, write::executeCatching);
                 completed.add(write);
-                if (write.record().replies().isEmpty()) {
-                    // Polling or a nap would keep the CPU or the next batch from a peer.
-                    buffers.countRequest();
-                }
+                buffers.countRequest();
+                spinner.foundWork(System.nanoTime());
             }
         }
     }
