@@ -269,7 +269,9 @@ class QuorumOfFormatsTest extends DaemonFixture {
         awaitAssertion(() -> {
             String problem = child().path("problem").asString();
             assertTrue(problem.contains("the export has another image") && problem.contains(reason), problem);
-            assertTrue(problem.contains("Remove that obstacle, or run `lockstep quorum replace`"), problem);
+            assertTrue(
+                    problem.matches("(?s).*Remove that obstacle, or run `lockstep quorum replace \\S+ NEW`.*"),
+                    problem);
         });
         if (obstacle == Obstacle.USER) {
             daemon.unexport("user");

@@ -73,8 +73,8 @@ final class ChildDiagnosis {
                 .findFirst()
                 .orElse(null);
         boolean isBlocked = offline != null && offline.kind() == BlockException.Kind.UNSUPPORTED;
-        String remedy =
-                (isBlocked ? "Remove that obstacle" : "Repair its storage") + ", or run `lockstep quorum replace`";
+        String replace = ", or run `lockstep quorum replace %s NEW`".formatted(ShellWords.quoted(voter));
+        String remedy = (isBlocked ? "Remove that obstacle" : "Repair its storage") + replace;
         Voter replaced = voter.replaces;
         State state = offline == null ? State.FAILED : State.OFFLINE;
         String problem = null;
@@ -82,8 +82,7 @@ final class ChildDiagnosis {
             problem = "this quorum child is not used or written: %s. %s"
                     .formatted(offline.getMessage(), adviseOnForeign(io, voter, rule));
         } else if (voter.isDisplaced && offline == null) {
-            problem =
-                    "the file of this quorum child has been deleted, moved or replaced. Put it back, or run `lockstep quorum replace`";
+            problem = "the file of this quorum child has been deleted, moved or replaced. Put it back" + replace;
         } else if (failure != null) {
             problem = "this quorum child %s: %s. %s"
                     .formatted(offline == null ? "has failed" : "is offline", failure.getMessage(), remedy);
