@@ -4,6 +4,7 @@ import dev.lockstep.block.BackgroundCall;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.IoAction;
+import dev.lockstep.block.file.ExclusiveDevices;
 import dev.lockstep.block.file.FileVersion;
 import dev.lockstep.block.file.ImageFiles;
 import dev.lockstep.block.file.TruncationGuard;
@@ -380,7 +381,9 @@ public final class QuorumEdge implements ChildSource {
         if (isClosed || !(description.read() instanceof Edge.Described(Plan plan))) {
             return;
         }
-        ScopedValue.CallableOp<Opened, BlockException> opening = () -> Opened.openChild(graph(), parent.drivers, plan);
+        // A file system that is mounted from a child would write to that child alone.
+        ScopedValue.CallableOp<Opened, BlockException> opening =
+                () -> ExclusiveDevices.claimingOnOpen(() -> Opened.openChild(graph(), parent.drivers, plan));
         boolean guardsLength = parent.isRedundant && !parent.isCompared;
         try (Opened nodes = guardsLength ? TruncationGuard.guardingOnOpen(opening) : opening.call()) {
             edge.set(graph().connect(nodes.root(), parent.user, role, parent.access));

@@ -2,6 +2,7 @@ package dev.lockstep.cli.quorum;
 
 import dev.lockstep.block.encryption.DiskEncryption;
 import dev.lockstep.block.encryption.EncryptionKey;
+import dev.lockstep.block.file.ExclusiveDevices;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.open.BlankCheck;
 import dev.lockstep.block.open.Inherited;
@@ -110,9 +111,9 @@ final class FirstImages {
         List<Long> blankSizes = new ArrayList<>();
         List<Long> dataSizes = new ArrayList<>();
         for (Child child : reachable.stream().filter(it -> !isMissing(it)).toList()) {
-            // It is opened for writing, so that this fails if the image is in use.
-            try (OpenImage image =
-                    OpenImage.open(QuorumTree.child(child.location()), Inherited.NOTHING, Drivers.all())) {
+            // It is opened for writing, so that this fails if the image is in use or mounted.
+            try (OpenImage image = ExclusiveDevices.claimingOnOpen(
+                    () -> OpenImage.open(QuorumTree.child(child.location()), Inherited.NOTHING, Drivers.all()))) {
                 Gate disk = image.connect(true);
                 boolean isBlank = isBlank(disk, child);
                 (isBlank ? blankSizes : dataSizes).add(disk.size());

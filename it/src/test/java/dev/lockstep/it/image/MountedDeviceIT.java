@@ -53,6 +53,8 @@ class MountedDeviceIT {
                 "backup restore --repo DIR/backup/backups --force DEVICE",
                 "copy DIR/backup/disk.raw DEVICE",
                 "agent --name vm --hub unix:DIR/hub --state DIR/agent --export unix:DIR/sock --disk V:raw=DEVICE",
+                "quorum create --dir DIR data DEVICE DIR/second",
+                "io -f raw -c flush quorum:2/2,state=off:DEVICE:DIR/backup/disk.raw",
                 SECONDARY)) {
             Peer.Result result = Lockstep.run(words(command));
             assertEquals(1, result.exit(), result::toString);
@@ -75,6 +77,21 @@ class MountedDeviceIT {
     @Test
     void the_disk_of_a_running_node_cannot_be_mounted() {
         try (Lockstep _ = Lockstep.start(words(SECONDARY))) {
+            assertNotEquals(0, Peer.run(words("mount DEVICE DIR/mount")).exit());
+        }
+        Peer.run(words("mount DEVICE DIR/mount")).expectSuccess();
+    }
+
+    @Test
+    void the_child_of_a_running_quorum_cannot_be_mounted_and_can_be_rebuilt() {
+        Peer.run(words("truncate -s 32M DIR/second")).expectSuccess();
+        String quorum = "quorum:1/2,state=DIR/state:DEVICE:DIR/second";
+        try (Lockstep _ = Lockstep.start(words("nbd -f raw -t -k DIR/sock --monitor unix:DIR/monitor " + quorum))) {
+            assertNotEquals(0, Peer.run(words("mount DEVICE DIR/mount")).exit());
+            Lockstep.run(words("quorum status --wait --monitor unix:DIR/monitor"))
+                    .expectSuccess();
+            Lockstep.run(words("quorum replace --force --monitor unix:DIR/monitor DEVICE DEVICE"))
+                    .expectSuccess();
             assertNotEquals(0, Peer.run(words("mount DEVICE DIR/mount")).exit());
         }
         Peer.run(words("mount DEVICE DIR/mount")).expectSuccess();

@@ -2,6 +2,7 @@ package dev.lockstep.cli.quorum.host;
 
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.Polling;
+import dev.lockstep.block.file.ExclusiveDevices;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.ImageSite;
 import dev.lockstep.block.graph.Gate;
@@ -104,8 +105,8 @@ final class ChildExports implements Exports {
             lock.lock();
             try {
                 if (gate == null) {
-                    OpenImage image =
-                            OpenImage.open(QuorumTree.child(path), Inherited.NOTHING.withUnmap(true), Drivers.all());
+                    OpenImage image = ExclusiveDevices.claimingOnOpen(() ->
+                            OpenImage.open(QuorumTree.child(path), Inherited.NOTHING.withUnmap(true), Drivers.all()));
                     open = image;
                     gate = image.connect(false);
                 }
