@@ -193,6 +193,7 @@ class LauncherIT {
         "--version, '', tool",
         "copy nbd://a b, '', tool",
         "copy nbds://a b, '', default",
+        "info nbds://a, '', tool",
         "img create -o key-secret=s a, '', default",
         "daemon --object tls-creds-psk, '', server-heap daemon",
         "colo node, '', server-heap pair",
