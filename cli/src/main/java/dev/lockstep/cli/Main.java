@@ -261,7 +261,7 @@ public final class Main implements Callable<Integer> {
             case "map" -> new MountCommands.MapDevice();
             case "unmap" -> new MountCommands.Unmap();
             case "disk" -> new DiskCommand();
-            case "quorum" -> new QuorumCommand();
+            case "quorum" -> QuorumCommand.commandLine(second);
             case "colo" -> new ColoCommand();
             case "vm" -> VmCommand.commandLine();
             case "hub" -> new HubCommand();

@@ -6,6 +6,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.function.Supplier;
 import tools.jackson.databind.JsonNode;
 import tools.jackson.databind.node.ObjectNode;
 
@@ -13,23 +14,23 @@ import tools.jackson.databind.node.ObjectNode;
 final class Commands {
     private static final Set<String> REQUEST_MEMBERS = Set.of("execute", "arguments", "id");
 
-    private record Command(CommandType type, CommandHandler handler) {}
+    private record Command(Supplier<CommandType> type, CommandHandler handler) {}
 
     /// A well-formed request for a command that may or may not exist.
     record Request(String command, ObjectNode arguments) {}
 
     private final Map<String, Command> byName = new ConcurrentHashMap<>();
 
-    void register(CommandType type, CommandHandler handler) {
-        if (byName.putIfAbsent(type.name(), new Command(type, handler)) != null) {
-            throw new IllegalArgumentException(type.name() + " is registered already");
+    void register(String name, Supplier<CommandType> type, CommandHandler handler) {
+        if (byName.putIfAbsent(name, new Command(type, handler)) != null) {
+            throw new IllegalArgumentException(name + " is registered already");
         }
     }
 
     /// Returns all commands, sorted by name.
     List<CommandType> types() {
         return byName.values().stream()
-                .map(Command::type)
+                .map(it -> it.type().get())
                 .sorted(Comparator.comparing(CommandType::name))
                 .toList();
     }
@@ -67,7 +68,7 @@ final class Commands {
         if (command == null) {
             throw notFound("The command %s has not been found".formatted(request.command()));
         }
-        command.type().arguments().check("", request.arguments());
+        command.type().get().arguments().check("", request.arguments());
         return command.handler().run(request.arguments(), caller);
     }
 

@@ -21,6 +21,7 @@ import java.util.concurrent.ConcurrentSkipListSet;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.BiConsumer;
+import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -64,10 +65,6 @@ public final class QmpServer implements AutoCloseable {
 
     private final Map<String, QmpTunnel.Acceptor> tunnels = new ConcurrentHashMap<>();
 
-    /// Built before the first client connects. Loading the JSON classes can take half a second on a
-    /// busy host, which would count against a primary's time-out.
-    private volatile byte[] greeting;
-
     /// Finds the monitor of a volume; null if this is not the monitor of a host.
     private volatile @Nullable Volumes volumes;
 
@@ -104,7 +101,6 @@ public final class QmpServer implements AutoCloseable {
     public QmpServer(Version version, InstantSource clock) {
         this.version = version;
         this.clock = clock;
-        this.greeting = greetingLine();
         register(
                 NEGOTIATE,
                 List.of(Parameter.optional("enable", Parameter.Type.ARRAY)),
@@ -122,7 +118,12 @@ public final class QmpServer implements AutoCloseable {
 
     /// Adds a command that has a description and typed arguments.
     public void register(CommandType type, CommandHandler handler) {
-        commands.register(type, handler);
+        register(type.name(), () -> type, handler);
+    }
+
+    /// Adds a command whose type is computed at each use, because computing all types would delay the start.
+    public void register(String name, Supplier<CommandType> type, CommandHandler handler) {
+        commands.register(name, type, handler);
     }
 
     /// Lists an event in the schema.
@@ -141,7 +142,6 @@ public final class QmpServer implements AutoCloseable {
         volumes = offered;
         VolumePolls.register(this, offered);
         SharedConnection.offer(this);
-        greeting = greetingLine();
     }
 
     @Nullable
@@ -198,6 +198,9 @@ public final class QmpServer implements AutoCloseable {
 
     /// Accepts clients of the given IP versions at an address.
     public Address listen(Address address, IpFamilies families, @Nullable ServerTls tls) throws IOException {
+        // Loading the JSON classes can take half a second on a busy host, which would count against the time-out of
+        // the first client.
+        byte[] _ = greeting();
         return listeners.listen(address, families, tls);
     }
 
@@ -211,8 +214,10 @@ public final class QmpServer implements AutoCloseable {
             message.set("data", data);
         }
         recent.add(message);
-        byte[] line = Json.line(message);
-        connections.forEach(connection -> connection.event(line));
+        if (!connections.isEmpty()) {
+            byte[] line = Json.line(message);
+            connections.forEach(connection -> connection.event(line));
+        }
         eventListener.accept(name, data);
     }
 
@@ -300,10 +305,6 @@ public final class QmpServer implements AutoCloseable {
 
     /// Returns the serialized greeting.
     byte[] greeting() {
-        return greeting;
-    }
-
-    private byte[] greetingLine() {
         ObjectNode greeting = Json.object();
         ObjectNode body = greeting.putObject("QMP");
         body.set("version", versionJson());

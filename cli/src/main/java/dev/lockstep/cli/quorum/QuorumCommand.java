@@ -9,6 +9,7 @@ import java.io.IOException;
 import java.util.List;
 import java.util.concurrent.Callable;
 import org.jspecify.annotations.Nullable;
+import picocli.CommandLine;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Option;
@@ -31,22 +32,6 @@ import tools.jackson.databind.node.ObjectNode;
                     + " state=PATH, io-timeout=SECONDS, and repair, which also overwrites outvoted data that has no"
                     + " checksum. The commands below then take that text, or the monitor of the server that uses it."
         },
-        subcommands = {
-            CreateCommand.class,
-            JoinCommand.class,
-            ServeCommand.class,
-            StatusCommand.class,
-            QuorumCommand.Verify.class,
-            QuorumCommand.Replace.class,
-            AddCommand.class,
-            RemoveCommand.class,
-            ResizeCommand.class,
-            TakeoverCommand.class,
-            MountCommands.Mount.class,
-            MountCommands.Unmount.class,
-            MountCommands.MapDevice.class,
-            MountCommands.Unmap.class
-        },
         footer = {
             "",
             "Examples:",
@@ -60,6 +45,33 @@ public final class QuorumCommand extends CommandGroup {
             "The name of a quorum of this host, or quorum:... for one that is not in use. Omit it with --monitor or --config.";
     static final String EXIT_HELP =
             "Exit status: 0 if all children are healthy; 2 if the quorum needs attention; 1 if the command failed.";
+
+    /// In the order of the help.
+    private static final List<Class<?>> COMMANDS = List.of(
+            CreateCommand.class,
+            JoinCommand.class,
+            ServeCommand.class,
+            StatusCommand.class,
+            Verify.class,
+            Replace.class,
+            AddCommand.class,
+            RemoveCommand.class,
+            ResizeCommand.class,
+            TakeoverCommand.class,
+            MountCommands.Mount.class,
+            MountCommands.Unmount.class,
+            MountCommands.MapDevice.class,
+            MountCommands.Unmap.class);
+
+    /// Builds the command. Building subcommands is slow, so if `name` is one of them, only that one is added.
+    public static CommandLine commandLine(String name) {
+        List<Class<?>> named = COMMANDS.stream()
+                .filter(it -> it.getAnnotation(Command.class).name().equals(name))
+                .toList();
+        CommandLine commandLine = new CommandLine(new QuorumCommand());
+        (named.isEmpty() ? COMMANDS : named).forEach(commandLine::addSubcommand);
+        return commandLine;
+    }
 
     /// `lockstep quorum verify`.
     @Command(

@@ -50,7 +50,7 @@ final class QuorumText {
                 .formatted(
                         node.startsWith("#") ? "" : " " + node,
                         quorum.path("healthy").asBoolean() ? "healthy" : "degraded",
-                        quorum.path("vote-threshold"),
+                        quorum.path("vote-threshold").asString(),
                         rows.size() - added,
                         server,
                         added == 0

@@ -94,9 +94,10 @@ public record Command<A extends Record>(String name, String summary, Class<A> ar
 
     /// Adds the command to a monitor.
     public void register(QmpServer server) {
-        ArgumentRecord<A> record = ArgumentRecord.of(arguments);
         server.register(
-                new CommandType(name, summary, structure()), (given, caller) -> run(record.read(given), caller));
+                name,
+                () -> new CommandType(name, summary, structure()),
+                (given, caller) -> run(ArgumentRecord.of(arguments).read(given), caller));
     }
 
     /// Validates the arguments and runs the command.

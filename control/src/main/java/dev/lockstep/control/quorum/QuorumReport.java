@@ -10,6 +10,7 @@ import dev.lockstep.block.replication.ReplicationStatus;
 import dev.lockstep.image.QuorumNotes;
 import dev.lockstep.image.switches.ImagePlace;
 import dev.lockstep.qmp.Json;
+import dev.lockstep.scrub.ScrubStatus;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Locale;
@@ -81,11 +82,22 @@ public record QuorumReport(Graph graph) {
                 .put("checksums", unchecked.isPresent());
         quorum.id().ifPresent(id -> entry.put("uuid", id.toString()));
         unchecked.ifPresent(bytes -> entry.put("unchecked-bytes", bytes));
-        entry.set("scrub", Json.of(quorum.scrubStatus()));
+        entry.set("scrub", scrub(quorum.scrubStatus()));
         entry.putArray("children").addAll(children);
         quorum.stateFiles().forEach(entry.putArray("state-files")::add);
         problems.forEach(entry.putArray("state-problems")::add);
         return entry;
+    }
+
+    /// Does what [Json#of(Record)] does, without the mapper, which would delay a command on a stopped quorum.
+    private static ObjectNode scrub(ScrubStatus status) {
+        return Json.object()
+                .put("ageSeconds", status.ageSeconds())
+                .put("repairedBytes", status.repairedBytes())
+                .put("differingBytes", status.differingBytes())
+                .put("progressBytes", status.progressBytes())
+                .put("overdue", status.overdue())
+                .put("obstacle", status.obstacle());
     }
 
     /// Returns an entry of `query-disk-health` for each problem of a quorum or of its children.
