@@ -1,5 +1,7 @@
 package dev.lockstep.cli.colo;
 
+import static java.nio.charset.StandardCharsets.ISO_8859_1;
+
 import dev.lockstep.cli.common.MemberArgument;
 import dev.lockstep.cli.common.MonitorOption;
 import dev.lockstep.cli.common.ServerConfig;
@@ -10,10 +12,13 @@ import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Set;
 import java.util.concurrent.Callable;
+import java.util.stream.Stream;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Parameters;
@@ -38,6 +43,11 @@ final class MemberAddCommand implements Callable<Integer> {
     private static final Set<String> OWN_OPTIONS =
             Set.of("--listen", "--monitor", "--peer", "--peer-monitor", "--member", "--node", "--force");
 
+    /// The variable that tells the fence command which member to power off.
+    private static final String FENCED_MEMBER = "LOCKSTEP_MEMBER";
+
+    private static final long SCRIPT_BYTES_MAX = 16 << 20;
+
     @Mixin
     private MonitorOption monitor = new MonitorOption();
 
@@ -50,6 +60,9 @@ final class MemberAddCommand implements Callable<Integer> {
     public Integer call() throws IOException, InterruptedException {
         ServerConfig config = monitor.config();
         List<String> lines = new ArrayList<>(config == null ? List.of() : config.linesWithout(OWN_OPTIONS));
+        if (config != null && config.members().size() <= 2) {
+            requireFenceForMembers(config);
+        }
         try (PrimaryMonitor primary = PrimaryMonitor.connect(monitor)) {
             JsonNode before = primary.status();
             Member added = parse(before);
@@ -73,6 +86,33 @@ final class MemberAddCommand implements Callable<Integer> {
                     added.name());
         }
         return 0;
+    }
+
+    /// Fails if a pair's fence command cannot tell which host to power off, because neither it nor a file that it names
+    /// mentions the variable. The lines are read unexpanded, since only the node has their environment.
+    private static void requireFenceForMembers(ServerConfig config) throws IOException {
+        List<String> fences = new ArrayList<>(config.linesWithout(Set.of()));
+        fences.removeAll(config.linesWithout(Set.of("--fence")));
+        for (String fence : fences) {
+            if (!fence.contains(FENCED_MEMBER)
+                    && Stream.of(fence.split("[\\s='\";]+")).noneMatch(MemberAddCommand::mentionsFencedMember)) {
+                throw new IOException(("cannot add a member: the fence command in %s does not use $%s, so a failover"
+                                + " could power off the wrong host. On every node, make it or its script power off the"
+                                + " member that this variable names. Restart a node whose fence line has changed")
+                        .formatted(config, FENCED_MEMBER));
+            }
+        }
+    }
+
+    private static boolean mentionsFencedMember(String word) {
+        Path script = Path.of(word);
+        try {
+            return Files.isRegularFile(script)
+                    && Files.size(script) <= SCRIPT_BYTES_MAX
+                    && Files.readString(script, ISO_8859_1).contains(FENCED_MEMBER);
+        } catch (IOException _) {
+            return false;
+        }
     }
 
     private Member parse(JsonNode status) {
