@@ -125,7 +125,7 @@ final class VolumeClient implements BlockDevice {
         if (!isIdentified) {
             identify();
         }
-        if (group.get() == null) {
+        while (group.get() == null) {
             join(route);
         }
         ClientGroup member = Objects.requireNonNull(group.get());
@@ -173,7 +173,8 @@ final class VolumeClient implements BlockDevice {
     }
 
     /// Joins the host's group after the primary has confirmed that it is the owner. A group that has lost
-    /// ownership unnoticed is replaced at the next attempt.
+    /// ownership unnoticed is replaced at the next attempt. Unless the client has been killed, that follows without
+    /// a pause, which would drop the writes before an `NBD_CMD_DISC`.
     private void join(Route route) throws BlockException {
         MountName mount = origin.mount();
         boolean deposes = mount == null || mount.force();
@@ -185,8 +186,16 @@ final class VolumeClient implements BlockDevice {
                 volume.addMembers(candidate, begin);
             }
         } catch (BlockException e) {
-            throw e.kind() == Kind.DENIED && deposes ? new BlockException(Kind.GONE, e.getMessage(), e) : e;
+            if (e.kind() != Kind.DENIED || !deposes) {
+                throw e;
+            } else if (candidate.term() == 0 || isKilled()) {
+                throw new BlockException(Kind.GONE, e.getMessage(), e);
+            }
         }
+    }
+
+    private boolean isKilled() {
+        return origin.hasHungUp().getAsBoolean() && !origin.hasClosedCleanly().getAsBoolean();
     }
 
     /// Forgets a write channel that has failed.

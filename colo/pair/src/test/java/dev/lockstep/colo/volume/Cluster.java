@@ -21,7 +21,12 @@ import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.nbd.client.RemoteOptions;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpException;
+import java.io.DataInputStream;
 import java.io.IOException;
+import java.net.UnixDomainSocketAddress;
+import java.nio.ByteBuffer;
+import java.nio.channels.Channels;
+import java.nio.channels.SocketChannel;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -265,6 +270,35 @@ final class Cluster implements AutoCloseable {
         return attached.get(ATTACHED.indexOf(host))
                 .execute("colo-status", Json.object())
                 .path("clients");
+    }
+
+    /// Sends a write of one byte and `NBD_CMD_DISC`, and ends the stream, as libnbd's `nbd_shutdown` does.
+    ///
+    /// @return the error number of the reply
+    int writeAndDisconnect(String host, byte value) throws IOException {
+        Path path = ((Address.Unix) socket(host, "guest")).path();
+        try (SocketChannel channel = SocketChannel.open(UnixDomainSocketAddress.of(path))) {
+            var replies = new DataInputStream(Channels.newInputStream(channel));
+            replies.skipNBytes(18);
+            ByteBuffer option = ByteBuffer.allocate(23).putInt(3).put("IHAVEOPT".getBytes(StandardCharsets.UTF_8));
+            channel.write(option.putInt(1)
+                    .putInt(3)
+                    .put("vm1".getBytes(StandardCharsets.UTF_8))
+                    .flip());
+            replies.skipNBytes(10);
+            ByteBuffer requests = ByteBuffer.allocate(57);
+            requests.putInt(0x25609513)
+                    .putInt(1)
+                    .putLong(1)
+                    .putLong(0)
+                    .putInt(1)
+                    .put(value);
+            requests.putInt(0x25609513).putInt(2).putLong(2).putLong(0).putInt(0);
+            channel.write(requests.flip());
+            channel.shutdownOutput();
+            replies.skipNBytes(4);
+            return replies.readInt();
+        }
     }
 
     /// Connects a client that does not reconnect.

@@ -179,6 +179,13 @@ class VolumeFaultsTest {
     }
 
     @Test
+    void a_write_before_a_disconnect_completes_on_a_host_that_has_lost_ownership_unnoticed() throws Exception {
+        for (byte round = 0; round < 6; round++) {
+            assertEquals(0, cluster.writeAndDisconnect(round % 2 == 0 ? "c" : "d", round));
+        }
+    }
+
+    @Test
     void a_commit_is_one_request_to_each_peer_and_survives_a_power_cut() throws Exception {
         for (String host : List.of("a", "b", "c")) {
             Connection owner = moveOwner(host);
