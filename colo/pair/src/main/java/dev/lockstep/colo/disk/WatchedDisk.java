@@ -36,10 +36,9 @@ import org.jspecify.annotations.Nullable;
 
 /// Reports the failures of a node's storage, including I/O that does not complete in time.
 ///
-/// A blocking request runs apart from its caller as a [BackgroundCall], so that the caller can abandon it after the
-/// primary
-/// role has moved and can repeat it on the new primary. A write to the page cache may block too, and the caller of
-/// `writeNow` cannot abandon it. While the node has a successor, an event loop therefore writes only with a record.
+/// A blocking request runs as a [BackgroundCall], so that its caller can abandon it after the primary role has moved,
+/// and can repeat it on the new primary. A write to the page cache may block too, and the caller of `writeNow` cannot
+/// abandon it. While the node has a successor, an event loop therefore writes only with a record.
 public final class WatchedDisk {
     /// The most bytes that a test of the disk reads and writes back.
     private static final int TEST_BYTES = 64 << 10;
@@ -195,8 +194,7 @@ public final class WatchedDisk {
         private final String name = description();
         private final Abandonment calls = new Abandonment();
 
-        /// Limits the calls that sync on a platform thread. A virtual thread passes a sync on, which costs two
-        /// wake-ups.
+        /// Limits the calls that sync on a platform thread, which saves the two wake-ups of a virtual one.
         private final Semaphore syncThreads = new Semaphore(8);
 
         private Device(BlockDevice disk) {
