@@ -298,9 +298,14 @@ class RecordedWritesTest {
     @Test
     void a_peer_that_stops_within_a_reply_times_out() throws IOException {
         RemoteDevice client = start(disks.getFirst(), 64);
-        for (int count = 0; count < 100; count++) {
-            client.write(0, ByteBuffer.wrap(block()), WriteFlag.NONE);
-        }
+        // The first ticks are slow, so the loop starts no records for a while.
+        await().until(() -> {
+            int before = disks.getFirst().blockingWrites.get();
+            for (int count = 0; count < 100; count++) {
+                client.write(0, ByteBuffer.wrap(block()), WriteFlag.NONE);
+            }
+            return disks.getFirst().blockingWrites.get() == before;
+        });
         cutsReply = true;
         byte[] content = block();
 
