@@ -7,6 +7,7 @@ import io.netty.buffer.ByteBuf;
 import io.netty.buffer.Unpooled;
 import io.netty.util.concurrent.FastThreadLocal;
 import java.nio.ByteBuffer;
+import java.time.Duration;
 import java.util.ArrayDeque;
 import java.util.HashMap;
 import java.util.List;
@@ -59,7 +60,13 @@ public final class LoopBuffers {
     };
 
     final FairScheduler scheduler = new FairScheduler();
-    final LoopStalls stalls = new LoopStalls();
+
+    /// The ticks of [RecordedWrites]. A longer one has waited for a disk; preemption and a garbage collection are
+    /// usually shorter. Each file has such a limit too, but the volumes of one slow drive would add up.
+    final LoopStalls ticks = new LoopStalls(Duration.ofMillis(20));
+
+    /// The yields between polls for a reply. A longer one has lost the core to a busy process for a whole time slice.
+    final LoopStalls yields = new LoopStalls(Duration.ofMillis(1));
 
     /// The calls that hang.
     final Map<Gate, LateCall> lateCalls = new HashMap<>();

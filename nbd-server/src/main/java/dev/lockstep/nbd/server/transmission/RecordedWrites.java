@@ -79,7 +79,7 @@ final class RecordedWrites {
     /// Executes the writes of one tick.
     void start(List<Request> writes) {
         boolean isLate = hasLateCall || isReaderLate;
-        boolean isHealthy = !isLate && jobs.watchesCalls() && buffers.stalls.allowsCalls();
+        boolean isHealthy = !isLate && jobs.watchesCalls() && buffers.ticks.allowsStep();
         for (Request write : writes) {
             (isHealthy && !write.isFua() && write.length <= WRITE_BYTES_MAX ? arrived : blocked).add(write);
         }
@@ -87,7 +87,7 @@ final class RecordedWrites {
     }
 
     private void tick() {
-        buffers.stalls.beginTick();
+        buffers.ticks.beginStep();
         for (Request write = arrived.poll(); write != null; write = arrived.poll()) {
             Request starting = write;
             ByteBuffer data = write.payload().nioBuffer();
@@ -105,7 +105,7 @@ final class RecordedWrites {
         for (int count = waiting.size(); count > 0; count--) {
             advance(waiting.remove());
         }
-        buffers.stalls.endTick();
+        buffers.ticks.endStep();
         if (!started.isEmpty()) {
             jobs.defer(tick);
         } else if (!waiting.isEmpty() && !isReading && !isPolling) {
@@ -127,7 +127,7 @@ final class RecordedWrites {
     }
 
     private void awaitReplies() {
-        if (buffers.polls && spinner.keepsPolling(System.nanoTime())) {
+        if (buffers.polls && buffers.yields.allowsStep() && spinner.keepsPolling(System.nanoTime())) {
             isPolling = true;
             // Unlike a plain task, it lets the loop poll its sockets first.
             loop.schedule(poll, 0, TimeUnit.NANOSECONDS);
@@ -139,7 +139,9 @@ final class RecordedWrites {
     @SuppressWarnings("ThreadPriorityCheck") // A peer on this host may need the core; nothing relies on it.
     private void poll() {
         isPolling = false;
+        buffers.yields.beginStep();
         Thread.yield();
+        buffers.yields.endStep();
         jobs.defer(tick);
     }
 
@@ -182,7 +184,7 @@ final class RecordedWrites {
 
     private void takeOver() {
         hasLateCall = true;
-        buffers.stalls.endTick();
+        buffers.ticks.endStep();
         blockAll();
         passOn();
     }
