@@ -27,6 +27,9 @@ final class FileOpener {
         int direct = options.cache().direct() ? Posix.O_DIRECT : 0;
         int flags = access | direct | Posix.O_CLOEXEC | Posix.O_NONBLOCK;
         int fd = HeldFile.open(options.path().toString(), flags);
+        if (Errno.EBUSY.is(fd)) {
+            requireUnlocked(options);
+        }
         if (fd < 0) {
             throw cannotOpen(options, fd);
         }
@@ -47,6 +50,20 @@ final class FileOpener {
             }
             return file;
         });
+    }
+
+    /// Fails with a lock conflict if a busy device belongs to another server. A quorum would otherwise start without
+    /// that child, and write to the others.
+    private static void requireUnlocked(FileOptions options) throws BlockException {
+        int fd = Posix.open(options.path().toString(), Posix.O_RDONLY | Posix.O_CLOEXEC | Posix.O_NONBLOCK, 0);
+        if (fd >= 0) {
+            FileLock lock = new FileLock(fd, options);
+            try {
+                boolean _ = lock.claim(() -> Claim.WRITE);
+            } finally {
+                int _ = lock.close();
+            }
+        }
     }
 
     /// Creates a sparse file of `length` bytes.

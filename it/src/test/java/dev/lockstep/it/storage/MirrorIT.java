@@ -2,11 +2,13 @@ package dev.lockstep.it.storage;
 
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.block.SoakOnly;
 import dev.lockstep.it.Lockstep;
 import dev.lockstep.it.Monitor;
+import dev.lockstep.it.Peer;
 import dev.lockstep.it.PeerServer;
 import dev.lockstep.it.Releases;
 import dev.lockstep.it.Rot;
@@ -15,6 +17,7 @@ import dev.lockstep.nbd.client.RemoteDevice;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.file.Path;
+import java.util.Map;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
@@ -39,6 +42,22 @@ class MirrorIT extends QuorumServers {
         Path exported = file("b");
         export("b", "nbdkit -f -U @b.sock file @b");
         checkNewMirror(file("a"), uri("b"), exported);
+    }
+
+    @Test
+    void a_second_server_does_not_start_without_the_device_that_the_first_holds() throws IOException {
+        Path _ = file("b");
+        export("b", "nbdkit -f -U @b.sock file @b");
+        String mirror = "quorum:1/2:%s:%s".formatted(loopDevice("a"), uri("b"));
+        Lockstep _ = serve("mirror", mirror);
+        awaitProtected("mirror");
+
+        Peer.Result second = Lockstep.run(
+                Map.of("LOCKSTEP_STATE_DIR", directory.resolve("mirror.state").toString()),
+                words("nbd -f raw --run true " + mirror));
+
+        assertEquals(1, second.exit(), second::toString);
+        assertTrue(second.errors().contains("another program has this image open"), second::toString);
     }
 
     @Test
