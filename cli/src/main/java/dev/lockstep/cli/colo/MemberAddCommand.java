@@ -96,9 +96,10 @@ final class MemberAddCommand implements Callable<Integer> {
         for (String fence : fences) {
             if (!fence.contains(FENCED_MEMBER)
                     && Stream.of(fence.split("[\\s='\";]+")).noneMatch(MemberAddCommand::mentionsFencedMember)) {
-                throw new IOException(("cannot add a member: the fence command in %s does not use $%s, so a failover"
+                throw new IOException(("cannot add a member: the fence command in %s does not mention %s, so a failover"
                                 + " could power off the wrong host. On every node, make it or its script power off the"
-                                + " member that this variable names. Restart a node whose fence line has changed")
+                                + " member that this variable names. Restart a node whose fence line has changed. If a"
+                                + " program that it calls does so already, append `# %2$s` to the line instead")
                         .formatted(config, FENCED_MEMBER));
             }
         }

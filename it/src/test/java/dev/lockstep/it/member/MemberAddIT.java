@@ -22,6 +22,7 @@ class MemberAddIT {
         fence = SCRIPT                         | power-off $LOCKSTEP_MEMBER | absent.sock
         fence = 'sudo -E SCRIPT'               | power-off $LOCKSTEP_MEMBER | absent.sock
         fence = 'power-off "$LOCKSTEP_MEMBER"' | exit                       | absent.sock
+        fence = wrapper # LOCKSTEP_MEMBER      | exit                       | absent.sock
         on-promote = SCRIPT                    | exit                       | absent.sock
         """)
     void a_pair_whose_fence_command_names_a_fixed_host_gets_no_third_member(String line, String text, String expected)
