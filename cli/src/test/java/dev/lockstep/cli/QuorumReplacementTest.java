@@ -192,6 +192,11 @@ class QuorumReplacementTest {
     }
 
     @Test
+    void a_missing_operand_is_named() throws IOException {
+        commands.expect(1, "name the child to remove and the new one", "quorum replace data");
+    }
+
+    @Test
     void qcow2_inside_luks_keeps_both_layers() throws IOException {
         run("img create -f qcow2 @inner 1M");
         run("img convert" + SECRET + "-f raw -O luks -o key-secret=key,iter-time=10 @inner @a");

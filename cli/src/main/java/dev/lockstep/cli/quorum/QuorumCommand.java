@@ -157,7 +157,7 @@ public final class QuorumCommand extends CommandGroup {
         private QuorumArguments arguments = new QuorumArguments();
 
         @Parameters(
-                arity = "2..3",
+                arity = "1..*",
                 paramLabel = "[QUORUM] OLD NEW",
                 hideParamSyntax = true,
                 description = "The quorum, unless --monitor or --config selects it; the child to remove; and the new"
@@ -167,8 +167,8 @@ public final class QuorumCommand extends CommandGroup {
 
         @Override
         public Integer call() throws IOException, InterruptedException {
-            if (operands.size() > 3) {
-                throw new UsageError("too many arguments: write [QUORUM] OLD NEW");
+            if (operands.size() < 2 || operands.size() > 3) {
+                throw new UsageError("name the child to remove and the new one: write [QUORUM] OLD NEW");
             }
             String old = operands.get(operands.size() - 2);
             String next = operands.getLast();
