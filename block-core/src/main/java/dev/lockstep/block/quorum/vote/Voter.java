@@ -239,7 +239,7 @@ public final class Voter extends Participant {
             write.run();
         } else {
             long checked = checkedReconnections;
-            SameConnection.run(() -> reconnections() != checked, write::run);
+            SameConnection.run(() -> reconnections() != checked, write);
         }
     }
 
