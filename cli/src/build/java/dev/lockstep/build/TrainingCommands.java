@@ -8,13 +8,14 @@ final class TrainingCommands {
 
     static final List<String> NBD = List.of("nbd -f qcow2 -k once plain.qcow2", "nbd -f raw -t -e 0 -k socket disk");
 
-    /// The last server also answers the commands of [#TOOLS] that use TLS.
+    /// The last server also answers the commands of [#TOOLS] that use TLS. On a busy machine, the first
+    /// handshake can exceed the default limit.
     static final List<String> QUORUM = List.of(
             "nbd -f raw -k first quorum:2/3:child0:child1:child2",
             "quorum verify quorum:2/3:child0:child1:child2",
             "daemon --chardev socket,id=qmp,path=second,server=on,wait=off --monitor chardev=qmp",
-            "nbd --object tls-creds-psk,id=tls,dir=.,endpoint=server --tls-creds tls -t -e 0 -k secure --image-opts"
-                    + " driver=quorum,vote-threshold=2,children.0.filename=child0,children.0.driver=file"
+            "nbd --object tls-creds-psk,id=tls,dir=.,endpoint=server --tls-creds tls -t -e 0 -k secure"
+                    + " --handshake-limit=0 --image-opts driver=quorum,vote-threshold=2,children.0.filename=child0,children.0.driver=file"
                     + ",children.1.filename=child1,children.1.driver=file,children.2.filename=child2,children.2.driver=file");
 
     static final List<String> TOOLS = List.of(
