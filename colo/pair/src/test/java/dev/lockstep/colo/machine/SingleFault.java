@@ -4,6 +4,12 @@ package dev.lockstep.colo.machine;
 enum SingleFault {
     /// One host loses its power, and starts again at once.
     POWER_CUT,
+    /// The primary loses its power, and its drive is full when it copies back from the secondary.
+    COPY_BACK_TO_FULL_DRIVE,
+    /// The primary loses its power, and the connection breaks when it copies back.
+    COPY_BACK_DISCONNECTED,
+    /// The primary loses its power, and again when it copies back.
+    COPY_BACK_CRASHED,
     /// One drive fails its write-backs.
     FAILED_WRITE_BACK,
     /// The drive of a primary fails its write-backs while the secondary is away. That does lose unflushed writes.

@@ -67,6 +67,9 @@ record UnattendedPair(PairWorld world, PairRuntime runtime, PairScheduler schedu
         }
         switch (fault) {
             case POWER_CUT -> world.crash(victim, /* power= */ true);
+            case COPY_BACK_TO_FULL_DRIVE -> interruptCopyBack(() -> world.a.drive.become(Condition.FULL));
+            case COPY_BACK_DISCONNECTED -> interruptCopyBack(this::breakConnection);
+            case COPY_BACK_CRASHED -> interruptCopyBack(() -> world.crash(world.a, /* power= */ true));
             case FAILED_WRITE_BACK -> serveWith(Condition.FAILING, victim);
             case FAILED_WRITE_BACK_ALONE -> {
                 world.link.up = false;
@@ -91,9 +94,7 @@ record UnattendedPair(PairWorld world, PairRuntime runtime, PairScheduler schedu
         startPair();
         world.faultFree = true;
         for (int flap = 0; flap < times; flap++) {
-            world.link.breakConnection();
-            runtime.step(world.a, new Event.LinkLost(Optional.empty(), "the link flaps"));
-            runtime.step(world.b, new Event.LinkLost(Optional.empty(), "the link flaps"));
+            breakConnection();
             while (!scheduler.bothAre(State.SYNCING)) {
                 scheduler.progress();
                 if (world.network.isIdle() && world.a.pending.isEmpty() && world.b.pending.isEmpty()) {
@@ -105,6 +106,32 @@ record UnattendedPair(PairWorld world, PairRuntime runtime, PairScheduler schedu
         restartIfDown(world.b);
         Invariants.require(world.b.up().hasCheckpoint(), "the state from before a resync is kept");
         recover();
+    }
+
+    private void breakConnection() {
+        world.link.breakConnection();
+        runtime.step(world.a, new Event.LinkLost(Optional.empty(), "the link flaps"));
+        runtime.step(world.b, new Event.LinkLost(Optional.empty(), "the link flaps"));
+    }
+
+    /// Cuts the primary's power, and injects a fault when it begins to copy back. The fault lasts for longer than every
+    /// time-out. A primary that hands over instead meets no fault.
+    private void interruptCopyBack(Runnable fault) {
+        world.crash(world.a, /* power= */ true);
+        restartIfDown(world.a);
+        while (world.a.pending.stream().noneMatch(Action.CopyBack.class::isInstance)) {
+            if (world.b.is(Role.PRIMARY) || scheduler.bothAre(State.SYNCING)) {
+                return;
+            }
+            scheduler.progress();
+            if (world.network.isIdle() && world.a.pending.isEmpty() && world.b.pending.isEmpty()) {
+                scheduler.passTime();
+            }
+        }
+        fault.run();
+        for (int tick = 0; tick < TICKS_MAX / 5; tick++) {
+            tick();
+        }
     }
 
     /// Runs the guest on faulty drives for longer than every time-out.

@@ -1,7 +1,9 @@
 package dev.lockstep.colo.machine.pair;
 
+import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Lineage;
 import dev.lockstep.colo.machine.Message;
+import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Standing;
 import dev.lockstep.colo.machine.Timing;
 import dev.lockstep.colo.machine.core.Stamps;
@@ -19,6 +21,9 @@ final class CrashRecovery {
     /// About as much as a link carries in the time of a failover.
     private static final long QUICK_COPY_BYTES = 256L << 20;
 
+    /// Bits 64 to 95 of the generation of a join that copies back. They are part of the peer's state file.
+    private static final int COPY_BACK_MARK = 0x6261636b;
+
     static final String RESTORED =
             "this disk lacks writes that the peer has, as after a restore from a snapshot, so it does not become the primary again; run `lockstep colo failover --to latest --force` on the peer";
 
@@ -34,6 +39,23 @@ final class CrashRecovery {
         return peer.record()
                 .filter(theirs -> theirs.standing() == Standing.FOLLOWING)
                 .filter(theirs -> t.isOwnGeneration(theirs.identity().generation()))
+                .isPresent();
+    }
+
+    /// Marks the generation of a join that copies back. The peer stores it, so the mark survives a crash of either
+    /// node.
+    static Nonce markCopyBack(Nonce drawn) {
+        return new Nonce((drawn.high() & ~0xffffffffL) | COPY_BACK_MARK, drawn.low());
+    }
+
+    /// Whether the peer has accepted a join that copies back, and this node has not stored that join. The peer's record
+    /// is then inconsistent, but no resync has changed its disk.
+    static boolean isCopyBackUnfinished(PairTransition t, Message.Known peer) {
+        return peer.record()
+                .filter(theirs -> theirs.standing() == Standing.INCONSISTENT && peer.sameDisk() && t.sharesHistory())
+                .map(DurableRecord::identity)
+                .filter(theirs -> (int) theirs.generation().high() == COPY_BACK_MARK)
+                .filter(theirs -> theirs.ancestors().stream().limit(1).anyMatch(t::isOwnGeneration))
                 .isPresent();
     }
 
@@ -70,6 +92,9 @@ final class CrashRecovery {
         if (!mayLackWritesOf(t, peer)) {
             return false;
         }
+        if (isCopyBackUnfinished(t, peer)) {
+            return true;
+        }
         if (t.node.tampered) {
             return hasFlushedWrites(t, peer);
         }
@@ -90,6 +115,6 @@ final class CrashRecovery {
     static boolean mayLackWritesOf(PairTransition t, Message.Known peer) {
         boolean crashedWhilePaired =
                 t.sharesHistory() && t.node.wasPrimary() && t.record().open();
-        return crashedWhilePaired && isFollowedBy(t, peer);
+        return crashedWhilePaired && (isFollowedBy(t, peer) || isCopyBackUnfinished(t, peer));
     }
 }

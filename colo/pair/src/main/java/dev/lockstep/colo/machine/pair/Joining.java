@@ -20,6 +20,7 @@ import dev.lockstep.colo.machine.StartDecision;
 import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.machine.StoredState;
 import dev.lockstep.colo.machine.SyncMode;
+import dev.lockstep.colo.machine.core.Demotion;
 import dev.lockstep.colo.machine.core.FillRule;
 import dev.lockstep.colo.machine.core.PeerState;
 import dev.lockstep.colo.machine.core.Requester;
@@ -112,9 +113,18 @@ final class Joining {
             return;
         }
         learn(t, known.details());
+        Optional<Nonce> lastSynced = t.node.lastSynced.filter(_ -> !plan.force() && differsOnlyInBitmap(t, known));
+        boolean starts = plan.purpose() == Purpose.START || plan.purpose() == Purpose.RESUME;
+        t.node.recoverySession = Optional.of(plan.session())
+                .filter(_ -> starts && lastSynced.isPresent() && CrashRecovery.mayLackWritesOf(t, known));
+        boolean resyncsAtStart = starts && sync == SyncMode.FULL;
+        boolean mayDifferAnywhere = t.node.tampered || CrashRecovery.isCopyBackUnfinished(t, known);
+        boolean replacesWholeDisk = mayDifferAnywhere && t.node.knowsDisk() && !force;
+        boolean knowsWhatToCopy = lastSynced.isPresent() || replacesWholeDisk;
+        boolean copiesBack = resyncsAtStart && knowsWhatToCopy && CrashRecovery.copiesBack(t, known);
         Identity identity = plan.purpose() == Purpose.TAKEOVER
                 ? t.record().identity()
-                : nextIdentity(t, decision, plan.sync(), known);
+                : nextIdentity(t, decision, plan.sync(), known, copiesBack);
         Message.Join join = new Message.Join(
                 plan.session(),
                 known.incarnation(),
@@ -124,14 +134,6 @@ final class Joining {
                 identity,
                 Optional.empty(),
                 Optional.empty());
-        Optional<Nonce> lastSynced = t.node.lastSynced.filter(_ -> !plan.force() && differsOnlyInBitmap(t, known));
-        boolean starts = plan.purpose() == Purpose.START || plan.purpose() == Purpose.RESUME;
-        t.node.recoverySession = Optional.of(plan.session())
-                .filter(_ -> starts && lastSynced.isPresent() && CrashRecovery.mayLackWritesOf(t, known));
-        boolean resyncsAtStart = starts && sync == SyncMode.FULL;
-        boolean replacesWholeDisk = t.node.tampered && t.node.knowsDisk() && !force;
-        boolean knowsWhatToCopy = lastSynced.isPresent() || replacesWholeDisk;
-        boolean copiesBack = resyncsAtStart && knowsWhatToCopy && CrashRecovery.copiesBack(t, known);
         t.peer.confirmedNanos = t.nanos;
         t.await(new PairOperation.Joining(
                 Stage.JOINING, t.send(join), plan, Optional.of(join), lastSynced, copiesBack));
@@ -227,12 +229,15 @@ final class Joining {
         }
     }
 
-    private static Identity nextIdentity(PairTransition t, JoinDecision decision, SyncMode sync, Message.Known known) {
+    private static Identity nextIdentity(
+            PairTransition t, JoinDecision decision, SyncMode sync, Message.Known known, boolean copiesBack) {
         // A resync that begins again keeps its epoch, so that failed joins do not make the primary seem behind.
         long theirs = known.record()
                 .map(it -> it.epoch() - (sync == SyncMode.FULL && it.standing() == Standing.INCONSISTENT ? 1 : 0))
                 .orElse(0L);
-        Identity identity = decision instanceof JoinDecision.Resume ? t.record().identity() : t.branch(t.random());
+        Identity identity = decision instanceof JoinDecision.Resume
+                ? t.record().identity()
+                : t.branch(copiesBack ? CrashRecovery.markCopyBack(t.random()) : t.random());
         return identity.at(1 + Math.max(t.node.epoch(), theirs));
     }
 
@@ -261,6 +266,7 @@ final class Joining {
         DurableRecord theirs = known.record().get();
         return wasSecondary(t, t.node.lastSynced.get(), theirs)
                 || wasSecondary(t, t.node.lastSynced.get().inverted(), theirs)
+                || CrashRecovery.isCopyBackUnfinished(t, known)
                 || known.diverged()
                         .filter(it -> wasPrimary(t, it.lastSynced(), theirs))
                         .isPresent();
@@ -428,7 +434,10 @@ final class Joining {
             }
             case RESUME, TAKEOVER, RESIZE -> {
                 t.node.resumeFailed = true;
-                if (t.node.role == Role.PRIMARY) {
+                if (accepted && operation.copiesBack() && t.sharesHistory()) {
+                    // This disk may still lack acknowledged writes, so the node negotiates its role again.
+                    Demotion.demote(t, RoleChange.START, reason);
+                } else if (t.node.role == Role.PRIMARY) {
                     t.noteError(reason);
                     PrimarySide.continueOrHold(t, reason);
                 }
