@@ -76,6 +76,9 @@ final class SimulatedChild implements ChildSource, Abortable {
     /// Reads of a sector or more fail if they include one of these bytes. A local child must be opened afterwards.
     volatile RangeSet unreadable = new RangeSet();
 
+    /// The children that this one can open by their definitions. While it is empty, the child has no definition.
+    volatile List<SimulatedChild> siblings = List.of();
+
     /// @param requestsLeft how many changes and flushes all drives accept before the process counts as killed
     SimulatedChild(Kind kind, Path path, long size, AtomicLong requestsLeft, Duration longestHang) throws IOException {
         this.kind = kind;
@@ -176,6 +179,24 @@ final class SimulatedChild implements ChildSource, Abortable {
     @Override
     public boolean hasLastingName() {
         return true;
+    }
+
+    @Override
+    public String definition() {
+        return siblings.isEmpty() ? "" : name();
+    }
+
+    @Override
+    public ChildSource sibling(String definition) {
+        return siblings.stream()
+                .filter(it -> it.name().equals(definition))
+                .findFirst()
+                .orElseThrow();
+    }
+
+    @Override
+    public ChildSource redefine(String definition) {
+        return sibling(definition);
     }
 
     @Override

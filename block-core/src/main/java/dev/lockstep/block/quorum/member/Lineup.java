@@ -169,9 +169,12 @@ final class Lineup {
     private @Nullable StateRecord newestRecord(List<Arrival> arrivals) {
         ToLongFunction<StateRecord> listed = record ->
                 arrivals.stream().filter(it -> record.lists(it.image())).count();
-        // The children may have been restored together, and the server's file would then describe a later time.
-        boolean needsServers =
-                isReshaped || arrivals.stream().anyMatch(it -> it.state().record() == null);
+        // A complete set may have been restored together, and the server's file would then describe a later time.
+        // If a member is absent, a crash may have left its removal only in that file.
+        boolean needsServers = isReshaped
+                || arrivals.stream()
+                        .map(it -> it.state().record())
+                        .anyMatch(it -> it == null || it.memberCount() > arrivals.size());
         List<StateRecord> records = Stream.concat(
                         arrivals.stream().map(Arrival::state), needsServers ? Stream.of(contents) : Stream.empty())
                 .flatMap(it -> Stream.ofNullable(it.record()))
@@ -369,18 +372,27 @@ final class Lineup {
     /// Adds the new child of an interrupted replacement or addition.
     private static void resume(Succession child, ChildImage replaced, List<Voter> children) throws BlockException {
         if (child.replaces() == child.id()) {
-            children.add(new Voter(children.getFirst().source.sibling(child.definition())));
+            children.add(newChild(child, children.getFirst()));
             children.getLast().isJoining = true;
             return;
         }
         for (int index = 0; index < children.size(); index++) {
             Voter old = children.get(index);
             if (Voter.placeOf(old.source).equals(replaced.place())) {
-                Voter next = new Voter(old.source.sibling(child.definition()));
+                Voter next = newChild(child, old);
                 next.replaces = old;
                 children.add(index + 1, next);
                 return;
             }
         }
+    }
+
+    /// Returns the new child of an interrupted change with its origin, which a crash may have left only in the server's
+    /// file. Without the origin, no later record would have the child's definition.
+    private static Voter newChild(Succession origin, Voter sibling) throws BlockException {
+        Voter child = new Voter(sibling.source.sibling(origin.definition()));
+        child.former = origin.former();
+        child.isAdded = true;
+        return child;
     }
 }
