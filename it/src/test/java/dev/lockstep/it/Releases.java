@@ -53,6 +53,7 @@ public final class Releases {
                 Files.writeString(
                         state,
                         Files.readString(state)
+                                .replaceAll("(?m)^crc32c .*\n", "")
                                 .replaceAll("(?m)^disk .*", "disk " + image)
                                 .replaceAll("(?m)^file .*", "file " + disk.fileKey())
                                 .replaceAll("(?m)^made .*", "made " + disk.creationTime())

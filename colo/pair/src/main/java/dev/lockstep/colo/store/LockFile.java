@@ -1,5 +1,6 @@
 package dev.lockstep.colo.store;
 
+import dev.lockstep.block.Digests;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.ImageIdentity;
 import dev.lockstep.block.file.SideFiles;
@@ -15,11 +16,13 @@ import java.nio.file.AccessDeniedException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardOpenOption;
+import java.util.HexFormat;
 import java.util.List;
 import java.util.Optional;
 import java.util.OptionalLong;
 import java.util.Set;
 import java.util.function.Supplier;
+import java.util.regex.Pattern;
 import java.util.stream.Collectors;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
@@ -27,14 +30,18 @@ import org.slf4j.LoggerFactory;
 
 /// The file that locks a [StateFile], and holds the [DiskMarks] of the disks that its record describes.
 ///
-/// Sizes and modification times are appended, so a crash while they are written leaves the other lines intact. One
-/// thread at a time may use it.
+/// Sizes and modification times are appended, so a crash while they are written leaves the other lines intact. Each
+/// write ends with a checksum of the lines since the previous one. Earlier releases ignore checksums and write none,
+/// so the last lines may lack one. One thread at a time may use it.
 final class LockFile implements AutoCloseable {
     /// The limit on the file: its note, and a 4 KiB path and the marks of each disk.
     private static final int BYTES_MAX = 160 << 10;
 
     /// The start of the line that replaces the marks of damaged disks.
     private static final String DAMAGED = "damaged ";
+
+    /// Some lines, and the line with their checksum.
+    private static final Pattern SECTION = Pattern.compile("\\G(.*?)crc32c [0-9a-f]{8}\n", Pattern.DOTALL);
 
     private static final String NOTE = """
         This file locks a Lockstep state. The state itself is in the files beside it that end
@@ -117,13 +124,12 @@ final class LockFile implements AutoCloseable {
         }
     }
 
-    /// Returns the lines of a file before it is locked; none if it cannot be read.
+    /// Returns the lines of a file before it is locked; none if it is damaged or cannot be read.
     static List<String> peek(Path path) {
         try {
-            return Files.isRegularFile(path) && Files.size(path) <= BYTES_MAX
-                    ? Files.readAllLines(path).stream()
-                            .map(ImageIdentity::withoutDeviceNumber)
-                            .toList()
+            String text = Files.isRegularFile(path) && Files.size(path) <= BYTES_MAX ? Files.readString(path) : "";
+            return isIntact(text)
+                    ? text.lines().map(ImageIdentity::withoutDeviceNumber).toList()
                     : List.of();
         } catch (IOException _) {
             // Opening the file reports the failure.
@@ -154,14 +160,33 @@ final class LockFile implements AutoCloseable {
     private void readOrReset() throws IOException {
         try {
             read();
+            // A byte that is not UTF-8 changes the length, on which appending relies.
+            if (isIntact(text) && text.getBytes(StandardCharsets.UTF_8).length == channel.size()) {
+                return;
+            }
         } catch (IOException e) {
             if (channel.size() > BYTES_MAX || SlotFiles.newest(path).isEmpty()) {
                 throw e;
             }
-            LOG.warn("state file {} is damaged or unreadable, and is created again", path);
-            channel.truncate(0);
-            text = "";
         }
+        LOG.warn("state file {} is damaged or unreadable, and is created again", path);
+        channel.truncate(0);
+        text = "";
+    }
+
+    /// Whether the checksums match. They are void once a start with another disk has removed the [Relocation] line,
+    /// because earlier releases do that too.
+    private static boolean isIntact(String text) {
+        return text.lines().noneMatch(Relocation::isLine)
+                || SECTION.matcher(text)
+                        .results()
+                        .allMatch(it -> it.group().equals(it.group(1) + checksumLine(it.group(1))));
+    }
+
+    /// Returns the line with the checksum of the last lines of a text; empty if they have one.
+    private static String checksumLine(String text) {
+        ByteBuffer bytes = StandardCharsets.UTF_8.encode(SECTION.matcher(text).replaceAll(""));
+        return bytes.hasRemaining() ? "crc32c " + HexFormat.of().toHexDigits(Digests.crc32c(bytes)) + "\n" : "";
     }
 
     private void read() throws IOException {
@@ -286,7 +311,9 @@ final class LockFile implements AutoCloseable {
         if (claim.equals(unchanged) && damage.isEmpty()) {
             return;
         }
-        String described = text.lines()
+        String described = SECTION.matcher(text)
+                .replaceAll("$1")
+                .lines()
                 .filter(line -> !DiskMarks.isSize(line) && !DiskMarks.isSetting(line))
                 .map(line -> line + "\n")
                 .collect(Collectors.joining());
@@ -342,7 +369,9 @@ final class LockFile implements AutoCloseable {
         }
     }
 
-    private void append(String lines) throws IOException {
+    /// Appends lines and a checksum, which also covers any lines that an earlier release has left without one.
+    private void append(String added) throws IOException {
+        String lines = added + checksumLine(text + added);
         if (!lines.isEmpty()) {
             write(lines, text.getBytes(StandardCharsets.UTF_8).length);
             channel.force(true);
@@ -352,10 +381,11 @@ final class LockFile implements AutoCloseable {
 
     /// Replaces all that follows the note. After a crash in the middle of that, the disks count as changed.
     private void rewrite(String lines) throws IOException {
-        if (!text.equals(NOTE + lines)) {
-            channel.truncate(write(NOTE + lines, 0));
+        String next = NOTE + lines + checksumLine(NOTE + lines);
+        if (!text.equals(next)) {
+            channel.truncate(write(next, 0));
             channel.force(true);
-            text = NOTE + lines;
+            text = next;
         }
     }
 

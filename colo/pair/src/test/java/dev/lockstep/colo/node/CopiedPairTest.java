@@ -42,7 +42,7 @@ class CopiedPairTest extends LocalNodes {
     private static final String COPY_WITHOUT_TIMES = "cp -r disk new && rm -r disk && mv new disk";
 
     /// A process that is killed records no modification time.
-    private static final String FORGET_STOP = "sed -i '/^stopped /d' disk/state && ";
+    private static final String FORGET_STOP = "sed -i '/^stopped /,$d' disk/state && ";
 
     private boolean hasSecondDisk;
 

@@ -329,7 +329,7 @@ class StateFileTest {
     @Test
     void the_write_intent_bitmap_shows_the_size_that_an_earlier_release_has_not_recorded() throws IOException {
         crashWith(8192);
-        String earlier = Files.readString(state()).replaceAll("size .*\n", "");
+        String earlier = Files.readString(state()).replaceAll("(size|crc32c) .*\n", "");
         Files.writeString(state(), earlier);
         try (StateFile file = open(4096)) {
             assertFalse(file.knowsSizes());
@@ -353,7 +353,7 @@ class StateFileTest {
         try (StateFile file = open(diskBytes)) {
             StateFiles.store(file, following(1));
         }
-        Files.writeString(state(), Files.readString(state()).replaceAll("stopped .*\n", ""));
+        Files.writeString(state(), Files.readString(state()).replaceAll("(?s)stopped .*", ""));
     }
 
     private DiskIdentity identityWith(long diskBytes) throws IOException {
