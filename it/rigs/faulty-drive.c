@@ -68,20 +68,28 @@ static int sector_error(struct fault *fault, const struct stat *file, enum call 
     return 0;
 }
 
+static int covers(const struct fault *fault, const char *path) {
+    return fault->glob[0] && !strncmp(fault->glob, path, fault->literal) && !fnmatch(fault->glob, path, 0);
+}
+
 static int path_fails(const char *path, const struct stat *file, enum call call, off_t from, off_t to) {
     int error = 0, slow = 0;
     pthread_mutex_lock(&lock);
     for (struct fault *it = faults; it < faults + used && !error; it++) {
-        if (!it->glob[0] || strncmp(it->glob, path, it->literal) || fnmatch(it->glob, path, 0)) continue;
+        if (!covers(it, path)) continue;
         switch (it->kind) {
         case BAD_SECTOR:
         case SLOW_BAD_SECTOR: error = file ? sector_error(it, file, call, from, to) : 0; break;
         case FULL: error = call == WRITE ? ENOSPC : 0; break;
         case POWERLESS: error = call >= WRITE ? EIO : 0; break;
-        case COUNT_SYNCS: it->hits += call == SYNC; break;
+        case COUNT_SYNCS: break;
         }
         it->hits += error && error != EAGAIN;
         slow = error == EIO && it->kind == SLOW_BAD_SECTOR;
+    }
+    /* A file can have several counters, and any other fault may reject the sync. */
+    for (struct fault *it = faults; it < faults + used && call == SYNC && !error; it++) {
+        it->hits += it->kind == COUNT_SYNCS && covers(it, path);
     }
     pthread_mutex_unlock(&lock);
     if (slow) sleep(SLOW_SECONDS);

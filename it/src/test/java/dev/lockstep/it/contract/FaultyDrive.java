@@ -17,7 +17,7 @@ final class FaultyDrive implements AutoCloseable {
         FULL,
         /// No change reaches the files.
         POWERLESS,
-        /// Nothing fails, and syncs count as hits.
+        /// Nothing fails, and successful syncs count as hits.
         COUNT_SYNCS
     }
 
