@@ -110,6 +110,39 @@ class MemberSimulationTest {
         });
     }
 
+    @Test
+    void a_crashed_member_compares_its_disk_with_a_predecessor_whose_answer_expires_during_the_promotion() {
+        forEachHistory(FAULT_HISTORIES, world -> {
+            world.corruption.enabled = true;
+            world.corruption.hasWitness = true;
+            world.found(2, 0);
+            world.awaitWrite(1, 0, MemberInvariants.SERVES);
+            world.sweep();
+            MemberHost predecessor = world.host("A");
+            MemberHost successor = world.host("B");
+            successor.checked.damage(1, /* silently= */ true);
+            world.members().forEach(member -> world.crash(member, /* power= */ true));
+            world.arbiter.unreachableFrom.add(predecessor);
+            world.tick();
+            for (int step = 0; world.arbiter.stored().orElseThrow().primary().equals("A"); step++) {
+                assertTrue(step < 1_000, "B claims the role");
+                if (!world.network.deliverOldest() && world.hosts.stream().noneMatch(world.runtime::finishOldest)) {
+                    world.passTime(MemberWorld.TICK_MILLIS);
+                }
+            }
+
+            predecessor.paused = true;
+            world.advanceClock(1_200);
+            world.runUntil(() -> successor.is(Role.PRIMARY), 1_000, "B is promoted");
+            world.workload.read(successor, 1);
+            world.tick();
+
+            assertEquals(Set.of("A", "B"), world.arbiter.stored().orElseThrow().inSync());
+            world.recover();
+            assertTrue(world.members().stream().allMatch(it -> it.checked.isGood(1)));
+        });
+    }
+
     @ParameterizedTest
     @EnumSource
     void the_members_survive(MemberScenario scenario) {

@@ -32,11 +32,7 @@ final class MemberPrimary {
             MemberSession.expect(t, member);
             member.join = Optional.empty();
             member.equalAtSwitchover = recording.equal.contains(member.name);
-            // A predecessor that has handed over without naming itself as equal is stopping, even if it has answered.
-            if (recording.predecessor.equals(Optional.of(member.name))
-                    && !member.equalAtSwitchover
-                    && (!recording.equal.isEmpty()
-                            || Election.answer(t.nanos, member).isEmpty())) {
+            if (recording.predecessor.equals(Optional.of(member.name)) && isPredecessorGone(t, member)) {
                 member.droppableNanos = t.nanos;
             }
             member.answer = Optional.empty();
@@ -49,6 +45,18 @@ final class MemberPrimary {
         t.act(new Action.OpenGuest());
         t.become(State.WAITING, "the members are joining");
         t.idle();
+    }
+
+    /// Whether the previous primary is removed from the in-sync set without the time to join.
+    private static boolean isPredecessorGone(MemberTransition t, MemberPeer predecessor) {
+        if (!t.node.recording.equal.isEmpty()) {
+            // One that has handed over without naming itself as equal is stopping, even if it has answered.
+            return !predecessor.equalAtSwitchover;
+        }
+        // After a crash, only a comparison finds damage in this node's marked regions. A running predecessor can lack
+        // a recent answer: its host may stall, and an ordered promotion does not wait for one.
+        return !InSyncSet.followsCrash(t.node)
+                && Election.answer(t.nanos, predecessor).isEmpty();
     }
 
     /// Ends every session, and gives up a change of the record whose outcome is unknown.
