@@ -7,6 +7,7 @@ import dev.lockstep.block.Seeds;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.colo.arbiter.ArbiterOptions;
 import dev.lockstep.colo.machine.Nonce;
+import dev.lockstep.colo.machine.Role;
 import dev.lockstep.it.contract.Cell.Damage;
 import dev.lockstep.it.contract.Cell.Kind;
 import dev.lockstep.it.contract.Cell.Operation;
@@ -229,11 +230,15 @@ final class Scenario implements Redundancy.Judge, Closeable {
     private void crash(List<Integer> copies) throws Exception {
         Path loser = disk.image(copies.get(random.nextInt(copies.size())));
         byte[] flushed = Arrays.copyOfRange(content, LATER, LATER + BLOCK);
-        Redundancy.Step cut = () -> writeAndLose(loser, LATER, WriteFlag.NONE, () -> cutPower(copies));
-        if (cell.has(Operation.KILL_OF_ALL)) {
-            write(LATER, BLOCK, WriteFlag.NONE);
-            cutPower(copies);
-        } else if (snapshots.isEmpty()) {
+        Redundancy.Step cut = () -> {
+            if (cell.has(Operation.KILL_OF_ALL) || rollsBackOnlySurvivor()) {
+                write(LATER, BLOCK, WriteFlag.NONE);
+                cutPower(copies);
+            } else {
+                writeAndLose(loser, LATER, WriteFlag.NONE, () -> cutPower(copies));
+            }
+        };
+        if (cell.has(Operation.KILL_OF_ALL) || snapshots.isEmpty()) {
             cut.run();
         } else {
             writeAndLose(loser, LOGGED, WriteFlag.DURABLE, cut);
@@ -260,6 +265,12 @@ final class Scenario implements Redundancy.Judge, Closeable {
                 System.arraycopy(flushed, 0, content, LATER, BLOCK);
             }
         });
+    }
+
+    /// Whether the damage takes the unflushed write from the member that replaces the crashed primary. If the power cut
+    /// took it too, both copies of the block would have a fault, and `EIO` would be the right answer.
+    private boolean rollsBackOnlySurvivor() {
+        return cell.equals(new Cell(Kind.MEMBERS_2, Damage.OLDER, Part.DATA, Role.SECONDARY, Operation.CRASH_OF_PEER));
     }
 
     /// Writes a block, runs a power cut, and undoes the write in an image that has not been synced meanwhile.
