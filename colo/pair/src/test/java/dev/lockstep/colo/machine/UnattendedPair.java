@@ -132,6 +132,20 @@ record UnattendedPair(PairWorld world, PairRuntime runtime, PairScheduler schedu
         for (int tick = 0; tick < TICKS_MAX / 5; tick++) {
             tick();
         }
+        if (world.a.is(Role.SECONDARY) && world.b.is(Role.SECONDARY)) {
+            requireFailoverAdvice();
+        }
+    }
+
+    /// Stops a primary whose copy keeps failing, as an operator does to replace its drive.
+    private void requireFailoverAdvice() {
+        world.crash(world.a, /* power= */ false);
+        runtime.step(world.b, new Event.LinkLost(Optional.empty(), "the primary has stopped"));
+        scheduler.runWithoutFaults();
+        Order failover = new Order.Failover(FailoverTo.LATEST, /* force= */ true);
+        Invariants.require(
+                world.b.up().advice().flatMap(Advice::order).equals(Optional.of(failover)),
+                "the only usable disk has the advice that promotes it with all of its writes");
     }
 
     /// Runs the guest on faulty drives for longer than every time-out.

@@ -48,13 +48,19 @@ final class CrashRecovery {
         return new Nonce((drawn.high() & ~0xffffffffL) | COPY_BACK_MARK, drawn.low());
     }
 
+    /// Whether a secondary's record is inconsistent only because of a join that copies back. Its disk is usable all the
+    /// same: the resync of such a join begins when the disks are equal.
+    static boolean isCopyBackSource(DurableRecord record) {
+        return record.standing() == Standing.INCONSISTENT
+                && (int) record.identity().generation().high() == COPY_BACK_MARK;
+    }
+
     /// Whether the peer has accepted a join that copies back, and this node has not stored that join. The peer's record
     /// is then inconsistent, but no resync has changed its disk.
     static boolean isCopyBackUnfinished(PairTransition t, Message.Known peer) {
         return peer.record()
-                .filter(theirs -> theirs.standing() == Standing.INCONSISTENT && peer.sameDisk() && t.sharesHistory())
+                .filter(theirs -> isCopyBackSource(theirs) && peer.sameDisk() && t.sharesHistory())
                 .map(DurableRecord::identity)
-                .filter(theirs -> (int) theirs.generation().high() == COPY_BACK_MARK)
                 .filter(theirs -> theirs.ancestors().stream().limit(1).anyMatch(t::isOwnGeneration))
                 .isPresent();
     }

@@ -114,28 +114,33 @@ final class PairAdvice {
                     "the peer has no state file, and does not become the primary. Restart it with its own disk, with a"
                             + " blank one, or with --force to give its data up"));
         }
-        return Optional.of(failover(
-                node,
-                node.diskIdentity == DiskIdentity.CHANGED
-                        ? "this disk was replaced or modified; " + remedies.changedDisk()
-                        : remedies.absentPrimary()));
+        if (node.diskIdentity == DiskIdentity.CHANGED) {
+            return Optional.of(failover(node, "this disk was replaced or modified; " + remedies.changedDisk()));
+        }
+        String usable = isCopyBackSource(node)
+                ? "this disk is usable, because the peer has only copied from it after a crash; "
+                : "";
+        return Optional.of(failover(node, usable + remedies.absentPrimary()));
+    }
+
+    private static boolean isCopyBackSource(PairState node) {
+        return node.isDiskUnchanged()
+                && node.record.filter(CrashRecovery::isCopyBackSource).isPresent();
     }
 
     /// Returns the advice on promoting a secondary whose primary does not return.
     private static Advice failover(PairState node, String waiting) {
-        FailoverTo to = node.defaultTarget();
-        if (node.diskState() == DiskState.INCONSISTENT
-                || Promotion.dataObstacle(node, to).isPresent()) {
+        FailoverTo to = isCopyBackSource(node) ? node.automaticTarget() : node.defaultTarget();
+        boolean isUnusable = node.diskState() == DiskState.INCONSISTENT && !isCopyBackSource(node);
+        if (isUnusable || Promotion.dataObstacle(node, to).isPresent()) {
             // A checkpoint is consistent, whereas the disk itself may not be.
-            boolean safer = node.diskState() == DiskState.INCONSISTENT
+            boolean safer = isUnusable
                     || Promotion.dataObstacle(node, FailoverTo.CHECKPOINT).isEmpty();
             to = node.hasCheckpoint() && (safer || to == FailoverTo.CHECKPOINT)
                     ? FailoverTo.CHECKPOINT
                     : FailoverTo.LATEST;
         }
-        if (node.diskState() == DiskState.INCONSISTENT
-                && to == FailoverTo.LATEST
-                && node.diskIdentity != DiskIdentity.CHANGED) {
+        if (isUnusable && to == FailoverTo.LATEST && node.diskIdentity != DiskIdentity.CHANGED) {
             return new Advice(waiting, Optional.empty(), false);
         }
         boolean force = Promotion.dataObstacle(node, to).isPresent()
