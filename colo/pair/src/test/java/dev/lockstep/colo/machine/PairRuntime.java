@@ -309,6 +309,10 @@ final class PairRuntime extends SimulatedRuntime<PairHost> {
 
     /// Copies the out-of-sync blocks from the secondary. The link may fail after any of them.
     private void copyBack(PairHost host, long ticket) {
+        // A full drive is reported before the copy fails.
+        if (!host.drive.acceptsWrite() && !host.isUp()) {
+            return;
+        }
         for (int block = 0; block < Host.BLOCKS; block++) {
             if (!reachesTarget(host) || !host.drive.works() || (!world.faultFree && world.chance(5))) {
                 step(host, new Event.Failed(ticket, Event.FailureSource.LOCAL, "cannot copy back"));

@@ -10,6 +10,8 @@ enum SingleFault {
     COPY_BACK_DISCONNECTED,
     /// The primary loses its power, and again when it copies back.
     COPY_BACK_CRASHED,
+    /// The primary loses its power, and its secondary ends every copy back. That does lose unflushed writes.
+    COPY_BACK_NEVER_COMPLETES,
     /// One drive fails its write-backs.
     FAILED_WRITE_BACK,
     /// The drive of a primary fails its write-backs while the secondary is away. That does lose unflushed writes.

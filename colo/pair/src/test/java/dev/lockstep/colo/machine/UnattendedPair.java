@@ -70,6 +70,7 @@ record UnattendedPair(PairWorld world, PairRuntime runtime, PairScheduler schedu
             case COPY_BACK_TO_FULL_DRIVE -> interruptCopyBack(() -> world.a.drive.become(Condition.FULL));
             case COPY_BACK_DISCONNECTED -> interruptCopyBack(this::breakConnection);
             case COPY_BACK_CRASHED -> interruptCopyBack(() -> world.crash(world.a, /* power= */ true));
+            case COPY_BACK_NEVER_COMPLETES -> interruptEveryCopyBack();
             case FAILED_WRITE_BACK -> serveWith(Condition.FAILING, victim);
             case FAILED_WRITE_BACK_ALONE -> {
                 world.link.up = false;
@@ -83,7 +84,9 @@ record UnattendedPair(PairWorld world, PairRuntime runtime, PairScheduler schedu
             case LOST_ARBITER_REPLY -> loseArbiterReplies();
         }
         recover();
-        for (int block = 0; block < Host.BLOCKS && fault != SingleFault.FAILED_WRITE_BACK_ALONE; block++) {
+        boolean mayLose =
+                fault == SingleFault.FAILED_WRITE_BACK_ALONE || fault == SingleFault.COPY_BACK_NEVER_COMPLETES;
+        for (int block = 0; block < Host.BLOCKS && !mayLose; block++) {
             Invariants.require(
                     world.a.contents()[block] >= world.invariants.lastAcknowledged[block],
                     "a single fault loses no acknowledged write");
@@ -119,14 +122,8 @@ record UnattendedPair(PairWorld world, PairRuntime runtime, PairScheduler schedu
     private void interruptCopyBack(Runnable fault) {
         world.crash(world.a, /* power= */ true);
         restartIfDown(world.a);
-        while (world.a.pending.stream().noneMatch(Action.CopyBack.class::isInstance)) {
-            if (world.b.is(Role.PRIMARY) || scheduler.bothAre(State.SYNCING)) {
-                return;
-            }
-            scheduler.progress();
-            if (world.network.isIdle() && world.a.pending.isEmpty() && world.b.pending.isEmpty()) {
-                scheduler.passTime();
-            }
+        if (!awaitCopyBack()) {
+            return;
         }
         fault.run();
         for (int tick = 0; tick < TICKS_MAX / 5; tick++) {
@@ -135,6 +132,32 @@ record UnattendedPair(PairWorld world, PairRuntime runtime, PairScheduler schedu
         if (world.a.is(Role.SECONDARY) && world.b.is(Role.SECONDARY)) {
             requireFailoverAdvice();
         }
+    }
+
+    private void interruptEveryCopyBack() {
+        world.crash(world.a, /* power= */ true);
+        restartIfDown(world.a);
+        for (int copies = 0; awaitCopyBack(); copies++) {
+            Invariants.require(copies < 10, "a primary with a working disk does not copy back for ever");
+            breakConnection();
+            while (world.a.pending.stream().anyMatch(Action.CopyBack.class::isInstance)) {
+                scheduler.progress();
+            }
+        }
+    }
+
+    /// Runs until the primary begins to copy back, and returns false if the pair continues without that.
+    private boolean awaitCopyBack() {
+        while (world.a.pending.stream().noneMatch(Action.CopyBack.class::isInstance)) {
+            if (world.b.is(Role.PRIMARY) || scheduler.bothAre(State.SYNCING)) {
+                return false;
+            }
+            scheduler.progress();
+            if (world.network.isIdle() && world.a.pending.isEmpty() && world.b.pending.isEmpty()) {
+                scheduler.passTime();
+            }
+        }
+        return true;
     }
 
     /// Stops a primary whose copy keeps failing, as an operator does to replace its drive.

@@ -24,6 +24,9 @@ final class CrashRecovery {
     /// Bits 64 to 95 of the generation of a join that copies back. They are part of the peer's state file.
     private static final int COPY_BACK_MARK = 0x6261636b;
 
+    /// A secondary whose drive is dead may accept every join, and must not keep the primary from serving.
+    private static final int FAILED_COPIES_MAX = 5;
+
     static final String RESTORED =
             "this disk lacks writes that the peer has, as after a restore from a snapshot, so it does not become the primary again; run `lockstep colo failover --to latest --force` on the peer";
 
@@ -112,9 +115,10 @@ final class CrashRecovery {
         return peer.sameDisk() && Stamps.of(peer) != 0 && !Lineage.isBehind(Stamps.of(peer), t.node.stamp);
     }
 
-    /// Whether joins have failed for so long that this node serves without the peer's writes.
+    /// Whether joins have failed for so long or so often that this node serves without the peer's writes.
     private static boolean hasGivenUpJoining(PairTransition t, Message.Known peer) {
-        return t.node.resumeFailed && t.silentNanos() > peer.details().heartbeatTimeoutNanos() + Timing.REJOIN_NANOS;
+        boolean isLate = t.silentNanos() > peer.details().heartbeatTimeoutNanos() + Timing.REJOIN_NANOS;
+        return (t.node.resumeFailed && isLate) || t.node.failedCopiesBack >= FAILED_COPIES_MAX;
     }
 
     /// Whether this node has crashed as the primary, and has acknowledged nothing without the peer.

@@ -435,6 +435,7 @@ final class Joining {
             case RESUME, TAKEOVER, RESIZE -> {
                 t.node.resumeFailed = true;
                 if (accepted && operation.copiesBack() && t.sharesHistory()) {
+                    t.node.failedCopiesBack += t.node.diskFailure.isEmpty() ? 1 : 0;
                     // This disk may still lack acknowledged writes, so the node negotiates its role again.
                     Demotion.demote(t, RoleChange.START, reason);
                 } else if (t.node.role == Role.PRIMARY) {
