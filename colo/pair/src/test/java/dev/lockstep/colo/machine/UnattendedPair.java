@@ -154,7 +154,11 @@ record UnattendedPair(PairWorld world, PairRuntime runtime, PairScheduler schedu
             }
             scheduler.progress();
             if (world.network.isIdle() && world.a.pending.isEmpty() && world.b.pending.isEmpty()) {
-                scheduler.passTime();
+                // A longer step would count as a pause of the secondary, which is a further fault.
+                world.advanceClock(TICK_MILLIS);
+                scheduler.heartbeat(world.a, world.b);
+                runtime.step(world.a, new Event.Clock());
+                runtime.step(world.b, new Event.Clock());
             }
         }
         return true;
