@@ -2,12 +2,15 @@ package dev.lockstep.colo.machine;
 
 import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.colo.machine.core.NodeState;
+import java.util.ArrayList;
 import java.util.EnumMap;
+import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import org.junit.jupiter.api.Test;
@@ -109,6 +112,24 @@ class SingleFaultTest {
             }
         });
         assertEquals(defect.rule, violation.getMessage());
+    }
+
+    @Test
+    void a_primary_that_gives_up_the_copy_back_warns_once() {
+        int surrenders = 0;
+        for (int history = 0; history < DETECTION_LIMIT; history++) {
+            List<String> trace = new ArrayList<>();
+            PairWorld world =
+                    new PairWorld(Seeds.get() + history, Mutation.NONE, new EnumMap<>(Probe.class), trace::add);
+            world.survive(SingleFault.COPY_BACK_NEVER_COMPLETES);
+
+            boolean hasCopied = trace.stream().anyMatch(it -> it.contains("-> CopyBack"));
+            long warnings =
+                    trace.stream().filter(it -> it.contains("may be lost")).count();
+            assertEquals(hasCopied ? 1 : 0, warnings);
+            surrenders += hasCopied ? 1 : 0;
+        }
+        assertNotEquals(0, surrenders);
     }
 
     @Test

@@ -115,6 +115,20 @@ final class CrashRecovery {
         return peer.sameDisk() && Stamps.of(peer) != 0 && !Lineage.isBehind(Stamps.of(peer), t.node.stamp);
     }
 
+    /// Counts a failed copy back unless this node's own disk has failed, and warns if it was the last attempt.
+    static void countFailedCopy(PairTransition t, String reason) {
+        if (t.node.diskFailure.isPresent()) {
+            return;
+        }
+        t.node.failedCopiesBack++;
+        if (t.node.failedCopiesBack == FAILED_COPIES_MAX) {
+            t.warn(
+                    ("the copy from the secondary has failed %d times (%s), so this node serves its own disk. Writes that"
+                                    + " were not flushed before the crash may be lost; check the link and the secondary's drive")
+                            .formatted(FAILED_COPIES_MAX, reason));
+        }
+    }
+
     /// Whether joins have failed for so long or so often that this node serves without the peer's writes.
     private static boolean hasGivenUpJoining(PairTransition t, Message.Known peer) {
         boolean isLate = t.silentNanos() > peer.details().heartbeatTimeoutNanos() + Timing.REJOIN_NANOS;

@@ -351,6 +351,7 @@ final class Joining {
                 if (trustsOperator(operation)) {
                     announceHold(t);
                 }
+                t.node.failedCopiesBack = 0;
                 boolean partial = operation.lastSynced().isPresent();
                 t.become(
                         full ? State.SYNCING : State.RUNNING,
@@ -435,7 +436,7 @@ final class Joining {
             case RESUME, TAKEOVER, RESIZE -> {
                 t.node.resumeFailed = true;
                 if (accepted && operation.copiesBack() && t.sharesHistory()) {
-                    t.node.failedCopiesBack += t.node.diskFailure.isEmpty() ? 1 : 0;
+                    CrashRecovery.countFailedCopy(t, reason);
                     // This disk may still lack acknowledged writes, so the node negotiates its role again.
                     Demotion.demote(t, RoleChange.START, reason);
                 } else if (t.node.role == Role.PRIMARY) {

@@ -83,7 +83,7 @@ public final class PairState extends NodeState {
     /// resynchronises.
     boolean resumeFailed;
 
-    /// How often this process has begun to copy back, and has failed although its own disk worked.
+    /// How many copies back have failed since this process last completed a join, although its own disk worked.
     int failedCopiesBack;
 
     /// Secondary: whether the peer has rejected a handover since the last role change.
