@@ -122,7 +122,7 @@ final class Enrolment {
             }
             if (child.outcome() != Outcome.REJECT) {
                 String text = "quorum child %s is admitted by the rule '%s'".formatted(voter, child.admission());
-                if (child.outcome() == Outcome.RESUME || child.admission() == Admission.REPLACEMENT) {
+                if (isOrdinary(child)) {
                     ChildIo.LOG.info(text);
                 } else {
                     ChildIo.LOG.warn("{}, and has no vote until it is in sync", text);
@@ -137,6 +137,15 @@ final class Enrolment {
         }
         hasNews.set(true);
         io.onFault.run();
+    }
+
+    /// Returns whether a child's admission follows no fault. A new quorum's blank children are expected to be filled.
+    private static boolean isOrdinary(Candidate child) {
+        return switch (child.admission()) {
+            case REPLACEMENT -> true;
+            case BLANK -> child.evidence().link() == Link.UNRECORDED;
+            default -> child.outcome() == Outcome.RESUME;
+        };
     }
 
     /// Has a child compared whose image was touched, copied or renamed.
