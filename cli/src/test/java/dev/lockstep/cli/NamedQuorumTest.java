@@ -70,7 +70,9 @@ class NamedQuorumTest {
     @Test
     void a_mirror_adopts_its_second_child_and_survives_the_loss_of_a_drive() throws IOException {
         byte[] data = writeImage("3/b.raw", 7);
-        quorum.create(0, "from the data in @3/b.raw", "@2/a.raw @3/b.raw");
+        String created = quorum.create(0, "from the data in @3/b.raw", "@2/a.raw @3/b.raw");
+        assertTrue(created.startsWith("Created the quorum q"), created);
+        quorum.run(1, 2, "Quorum q: unavailable", "status");
         quorum.start(1);
         assertTrue(quorum.awaitHealthy(1).startsWith("Quorum q: healthy, threshold 1 of 2\n"));
         assertArrayEquals(data, Files.readAllBytes(directory.resolve("2/a.raw")));
@@ -135,7 +137,7 @@ class NamedQuorumTest {
         quorum.join(2, 1);
         quorum.join(3, 1);
         quorum.start(2, 1);
-        eventually(2, 1, "Start it on 127.0.0.3 (rule first-start)");
+        eventually(2, 2, "Start it on 127.0.0.3 (rule first-start)");
         quorum.start(3);
         quorum.awaitHealthy(2);
         assertArrayEquals(data, Files.readAllBytes(directory.resolve("1/disk.raw")));
@@ -151,7 +153,7 @@ class NamedQuorumTest {
         quorum.create(0, "from the data in", child(1) + " " + child(2));
         quorum.join(2, 1);
         quorum.start(2, 1);
-        eventually(2, 1, child(2) + " both have data, and differ at offset 5000000");
+        eventually(2, 2, child(2) + " both have data, and differ at offset 5000000");
 
         quorum.stop(1);
         Files.write(directory.resolve("2/disk.raw"), data);
@@ -223,7 +225,7 @@ class NamedQuorumTest {
         quorum.stop(1, 3);
 
         quorum.start(2);
-        eventually(2, 1, "lockstep quorum takeover q");
+        eventually(2, 2, "lockstep quorum takeover q");
         await().atMost(Duration.ofSeconds(30))
                 .pollInSameThread()
                 .untilAsserted(() -> quorum.run(2, 0, "rule no-rival", "takeover"));
@@ -312,7 +314,7 @@ class NamedQuorumTest {
         quorum.stop(2);
 
         quorum.start(1);
-        quorum.run(1, 1, "rule unconfirmed", "status");
+        quorum.run(1, 2, "rule unconfirmed", "status");
         quorum.start(2);
         assertTrue(quorum.awaitHealthy(1).contains("served by 127.0.0.2"));
         quorum.assertBlock(1, 0, 2);
@@ -375,7 +377,7 @@ class NamedQuorumTest {
         Files.write(directory.resolve("1/disk.raw"), new byte[4 << 20]);
 
         quorum.start(1);
-        quorum.run(1, 1, "within reach are blank", "status");
+        quorum.run(1, 2, "within reach are blank", "status");
         quorum.run(1, 1, "within reach are blank", "takeover --force");
     }
 

@@ -69,10 +69,21 @@ final class StatusCommand implements Callable<Integer> {
         }
         try (QuorumSession session = arguments.open(name, true, null)) {
             return print(await(session::quorums));
+        } catch (IOException e) {
+            ServerConfig config = arguments.config();
+            if (config == null || !config.isOfQuorum()) {
+                throw e;
+            }
+            return print(Json.array().add(unavailable(config.file(), e)));
         }
     }
 
-    /// A quorum that is not being served has only `quorum`, `healthy` and `error`.
+    /// Returns the status of a named quorum that is not being served.
+    private static JsonNode unavailable(Path config, IOException cause) {
+        String name = String.valueOf(config.getFileName()).replaceFirst("\\.[^.]*$", "");
+        return Json.object().put("quorum", name).put("healthy", false).put("error", Failure.sentence(cause));
+    }
+
     private static ArrayNode queryAll(List<Path> files) throws InterruptedException {
         ArrayNode all = Json.array();
         for (Path file : files) {
@@ -80,10 +91,7 @@ final class StatusCommand implements Callable<Integer> {
                     MonitorOption.of(ServerConfig.read(file)).connect(LIST_TIMEOUT, new QmpClient.Listener() {})) {
                 client.execute("quorum-status", Json.object(), LIST_TIMEOUT).forEach(all::add);
             } catch (IOException e) {
-                all.addObject()
-                        .put("quorum", String.valueOf(file.getFileName()).replaceFirst("\\.[^.]*$", ""))
-                        .put("healthy", false)
-                        .put("error", Failure.sentence(e));
+                all.add(unavailable(file, e));
             }
         }
         return all;
