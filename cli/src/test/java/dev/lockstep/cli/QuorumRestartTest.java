@@ -4,10 +4,12 @@ import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.Host;
 import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.block.Slow;
+import dev.lockstep.block.file.ExclusiveDevices;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.quorum.state.HostStates;
 import dev.lockstep.control.Daemon;
@@ -282,6 +284,32 @@ class QuorumRestartTest {
 
         Files.delete(Path.of(error.replaceFirst("(?s).*delete its state file (\\S*).*", "$1")));
         expect(0, "", write);
+    }
+
+    @NeedsRoot
+    @Test
+    void a_device_stays_exclusive_when_it_is_reopened() throws Exception {
+        Path file = Files.write(directory.resolve("device"), new byte[SIZE]);
+        String device = Host.run("losetup", "--find", "--show", file.toString()).strip();
+        servers.push(() -> Host.run("losetup", "--detach", device));
+        Files.write(directory.resolve("x"), new byte[SIZE]);
+        expect(0, "", "copy @source quorum:1/2:@x:" + device);
+        Daemon daemon = serve();
+        String child = "#driver=host_device,#node-name=child,#filename=" + device;
+        execute(
+                daemon,
+                "blockdev-add",
+                "driver=quorum,node-name=q,vote-threshold=1,children.0.driver=file,children.0.filename=@x,"
+                        + child.replace("#", "children.1."));
+
+        for (String direct : List.of("on", "off")) {
+            execute(daemon, "blockdev-reopen", (child + ",#cache.direct=" + direct).replace("#", "options.0."));
+            assertTrue(ExclusiveDevices.isClaimed(Path.of(device)));
+            expect(0, "All children agree", "quorum verify" + MONITOR);
+        }
+
+        execute(daemon, "blockdev-del", "node-name=q");
+        assertFalse(ExclusiveDevices.isClaimed(Path.of(device)));
     }
 
     /// Begins to replace `b` with `d`, and pauses the job before that is in sync.

@@ -57,6 +57,7 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
     private final Capabilities capabilities;
     private final boolean canWriteNow;
     private final boolean usesNativeAio;
+    private final boolean isExclusive = ExclusiveDevices.claimsOnOpen();
     private final IoPool pool = new IoPool();
     private final InlineReads inlineReads = new InlineReads();
     private final InlineWrites inlineWrites = new InlineWrites();
@@ -484,7 +485,7 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
         if (copy < 0) {
             throw new BlockException(Errno.kind(copy), "%s: %s".formatted(description, Errno.text(copy)));
         }
-        return new HeldFile(path.toString(), copy);
+        return new HeldFile(path.toString(), copy, isExclusive);
     }
 
     /// Closes the file.

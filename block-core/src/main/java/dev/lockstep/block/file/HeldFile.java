@@ -14,11 +14,14 @@ public final class HeldFile implements Reopenable.Hold {
 
     private final String name;
     private final int fd;
+    private final boolean isExclusive;
 
     /// @param fd a descriptor that this object owns
-    HeldFile(String name, int fd) {
+    /// @param isExclusive whether the file was opened within [ExclusiveDevices#claimingOnOpen], as it will be again
+    HeldFile(String name, int fd, boolean isExclusive) {
         this.name = name;
         this.fd = fd;
+        this.isExclusive = isExclusive;
     }
 
     @Override
@@ -26,7 +29,7 @@ public final class HeldFile implements Reopenable.Hold {
         return () -> {
             Map<String, HeldFile> all = new HashMap<>(HELD.orElse(Map.of()));
             all.put(name, this);
-            return ScopedValue.where(HELD, all).call(opening::open);
+            return ScopedValue.where(HELD, all).call(() -> isExclusive ? ExclusiveDevices.claimingOnOpen(opening::open) : opening.open());
         };
     }
 
@@ -46,7 +49,7 @@ public final class HeldFile implements Reopenable.Hold {
         }
         int fd = Posix.open(path(name).toString(), flags, 0);
         if (fd < 0) {
-            // The process may lack permission to open a file that was passed in.
+            // The process may lack permission to open a file that was passed in, or the held descriptor is exclusive.
             fd = FdSets.copy(held.fd, flags);
         }
         return fd < 0 && FdSets.contains(name) ? FdSets.open(name, flags) : fd;
