@@ -1,6 +1,6 @@
 package dev.lockstep.colo.machine;
 
-/// Whether a stored record describes the disk that the node has opened.
+/// Whether a stored record describes the disk that the node has opened. The constants are ordered from best to worst.
 public enum DiskIdentity {
     /// The disk is the one that the record was stored for.
     SAME,

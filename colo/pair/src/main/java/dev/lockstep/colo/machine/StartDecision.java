@@ -37,10 +37,12 @@ public sealed interface StartDecision {
         } else {
             decision = asSecondary(record, force);
         }
-        if (force || stored.disk() != DiskIdentity.CHANGED) {
+        // During a failover, the data of a blank disk may still be in the buffers.
+        boolean isBlank = stored.content().looksBlank() && !decision.equals(new ServeOn(State.FAILING_OVER));
+        if (force || (stored.disk() != DiskIdentity.CHANGED && !isBlank)) {
             return decision;
         }
-        // Serving a replaced disk would show other data than the clients wrote.
+        // Serving a replaced disk would show other data than the clients wrote, and a blank one may hide the peer's.
         return switch (decision) {
             case Join _ -> Join.OR_EXIT;
             case ServeOn _ -> new Follow(State.WAITING);

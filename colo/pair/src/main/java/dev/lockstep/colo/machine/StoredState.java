@@ -14,7 +14,7 @@ import java.util.Optional;
 /// @param storedMillis when the record was stored, by the same clock
 /// @param id identifies the node for the life of its state file
 /// @param leaseNanos see [Action.Store]; 0 if the release that stored the record did not store it
-/// @param grown whether another program has grown the disk, and may have modified it too
+/// @param grown whether disks were added or rearranged, or another program has grown one and may have modified it too
 public record StoredState(
         Optional<DurableRecord> record,
         DiskIdentity disk,

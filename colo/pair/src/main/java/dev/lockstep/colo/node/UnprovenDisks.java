@@ -8,7 +8,6 @@ import dev.lockstep.block.open.BlankCheck;
 import dev.lockstep.colo.disk.PairNodes;
 import dev.lockstep.colo.integrity.BlockChecksums;
 import dev.lockstep.colo.machine.DiskContent;
-import dev.lockstep.colo.machine.DiskIdentity;
 import dev.lockstep.colo.protocol.LinkProtocol;
 import dev.lockstep.colo.protocol.LinkProtocol.Piece;
 import dev.lockstep.colo.store.StateFile;
@@ -55,11 +54,10 @@ final class UnprovenDisks implements Closeable {
     UnprovenDisks(PairNodes nodes, StateFile stateFile, boolean isHosted) {
         this.nodes = nodes;
         // An image that was modified or grown, and looks blank, has probably been created again in place.
-        boolean isTouched = stateFile.diskIdentity() == DiskIdentity.CHANGED || stateFile.hasGrown();
         unproven = nodes.parts().stream()
                 .filter(_ -> !isHosted)
                 .filter(it -> stateFile.isForeign(it.disk())
-                        || (isTouched && BlankCheck.isBlank(it.edge(), /* needsProof= */ false)))
+                        || (stateFile.isTouched() && BlankCheck.isBlank(it.edge(), /* needsProof= */ false)))
                 .toList();
         checked = unproven.isEmpty()
                 ? CompletableFuture.completedFuture(DiskContent.OWN)

@@ -21,11 +21,14 @@ import java.nio.file.Path;
 import java.nio.file.attribute.FileTime;
 import java.util.ArrayList;
 import java.util.Collections;
+import java.util.Comparator;
 import java.util.HexFormat;
 import java.util.List;
+import java.util.Objects;
 import java.util.Optional;
 import java.util.OptionalLong;
 import java.util.Set;
+import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import java.util.stream.Collectors;
 import java.util.stream.IntStream;
@@ -43,8 +46,11 @@ public final class DiskMarks {
     /// The start of a line with a modification time and a virtual size. These lines come last.
     static final String STOPPED = "stopped ";
 
-    /// A line with a disk's index, its virtual size and its modification time.
+    /// A line with a disk's index in the lock file, its virtual size and its modification time.
     private static final Pattern STOP = Pattern.compile(STOPPED + "(\\d+) (-?\\d{1,18}) (.*)");
+
+    /// A line with a disk's name, if it has one, and its place.
+    private static final Pattern PLACE = Pattern.compile("(?:(\\S+): )?disk .*");
 
     /// The start of a line with a file's inode number.
     private static final String INODE = "file ";
@@ -158,7 +164,7 @@ public final class DiskMarks {
     /// Returns the disks. A block device without a format gets the one that a lock file has recorded for that device,
     /// because its header may be a guest's.
     public Disks withRecordedFormats(Path lockFile) {
-        List<String> lines = LockFile.peek(lockFile);
+        List<String> lines = nameSingleDisk(LockFile.peek(lockFile));
         return new Disks(IntStream.range(0, disks.size())
                 .mapToObj(index -> {
                     Marks marks = disks.get(index);
@@ -188,18 +194,19 @@ public final class DiskMarks {
                 .collect(Collectors.joining());
     }
 
-    /// Returns a line with the present modification time and the virtual size of each regular file. It
+    /// Returns a line with the present modification time and the virtual size of each regular file in a lock file. It
     /// syncs the files, so that a power failure does not bring an older time back.
-    String modificationTimes(List<Long> sizes) throws IOException {
+    String modificationTimes(String lockFile, List<Long> sizes) throws IOException {
+        List<String> recorded = recordedNames(nameSingleDisk(lockFile.lines().toList()));
         StringBuilder lines = new StringBuilder();
         for (int index = 0; index < disks.size(); index++) {
             Path file = disks.get(index).disk().file();
-            if (file != null && Files.isRegularFile(file)) {
+            if (recorded.contains(name(index)) && file != null && Files.isRegularFile(file)) {
                 DirectorySync.withMetadata(file);
                 lines.append("%s%d %d %s\n"
                         .formatted(
                                 STOPPED,
-                                index,
+                                recorded.indexOf(name(index)),
                                 Math.max(0, sizes.get(index)),
                                 FileVersion.of(file).modified()));
             }
@@ -312,10 +319,11 @@ public final class DiskMarks {
     }
 
     /// Returns what a lock file has recorded for a disk at a stop; empty after a crash, and unless it is a file.
-    private static Optional<Stop> stop(List<String> lockFile, int index) {
+    private Optional<Stop> stop(List<String> lockFile, int index) {
+        int position = recordedNames(lockFile).indexOf(name(index));
         return lockFile.stream()
                 .map(STOP::matcher)
-                .filter(line -> line.matches() && line.group(1).equals(Integer.toString(index)))
+                .filter(line -> line.matches() && line.group(1).equals(Integer.toString(position)))
                 .map(line -> new Stop(Long.parseLong(line.group(2)), new FileVersion("", line.group(3))))
                 .findFirst();
     }
@@ -325,8 +333,8 @@ public final class DiskMarks {
     ///
     /// @param bitmapBytes the size of the only disk according to its write-intent bitmap
     List<String> normalize(String lockFile, OptionalLong bitmapBytes) {
-        List<String> lines = new ArrayList<>(
-                lockFile.lines().map(ImageIdentity::withoutDeviceNumber).toList());
+        List<String> lines = new ArrayList<>(nameSingleDisk(
+                lockFile.lines().map(ImageIdentity::withoutDeviceNumber).toList()));
         disks.stream().filter(Marks::isFile).forEach(disk -> addBirthTime(disk, lines));
         if (disks.size() == 1 && recordedSize(lines, 0).isEmpty()) {
             // Early releases have recorded the size only at a clean stop, and in the bitmap.
@@ -334,6 +342,28 @@ public final class DiskMarks {
             LongStream.concat(atStop, bitmapBytes.stream()).max().ifPresent(bytes -> lines.add(sizeLine(0, bytes)));
         }
         return lines;
+    }
+
+    /// Returns the names of a lock file's disks, in their order.
+    private static List<String> recordedNames(List<String> lockFile) {
+        return lockFile.stream()
+                .map(PLACE::matcher)
+                .filter(Matcher::matches)
+                .map(line -> Objects.requireNonNullElse(line.group(1), ""))
+                .distinct()
+                .toList();
+    }
+
+    /// Gives a lock file's unnamed disk the name of the first disk, which needs one when a second disk is added.
+    private List<String> nameSingleDisk(List<String> lockFile) {
+        return recordedNames(lockFile).contains("") ? lockFile.stream().map(this::withFirstName).toList() : lockFile;
+    }
+
+    private String withFirstName(String line) {
+        if (isSize(line) || isSetting(line)) {
+            return (line + " " + name(0)).strip();
+        }
+        return line.startsWith(STOPPED) || Relocation.isLine(line) ? line : disks.getFirst().prefix() + line;
     }
 
     /// Converts the lines of release 0.1.0, which has described a file by its place and its inode number alone.
@@ -415,37 +445,26 @@ public final class DiskMarks {
         return true;
     }
 
-    /// Compares the disks with the lines of a lock file.
+    /// Compares the disks with the lines of a lock file. A disk with a new name has been added and does not count,
+    /// unless no recorded disk remains.
     ///
     /// @param sizes the virtual size of each disk. A disk that has grown may have been modified
     DiskIdentity compare(List<String> lockFile, List<Long> sizes) {
-        DiskIdentity worst = DiskIdentity.SAME;
-        for (int index = 0; index < disks.size(); index++) {
-            DiskIdentity identity = compare(disks.get(index), lockFile);
-            if (identity == DiskIdentity.CHANGED || wasModified(index, lockFile, sizes.get(index))) {
-                return DiskIdentity.CHANGED;
-            }
-            if (identity == DiskIdentity.UNKNOWN) {
-                worst = identity;
-            }
-        }
-        return areReordered(lockFile) ? DiskIdentity.UNKNOWN : worst;
+        List<String> recorded = recordedNames(lockFile);
+        return IntStream.range(0, disks.size())
+                .filter(index -> recorded.contains(name(index)))
+                .mapToObj(index -> wasModified(index, lockFile, sizes.get(index))
+                        ? DiskIdentity.CHANGED
+                        : compare(disks.get(index), lockFile))
+                .max(Comparator.naturalOrder())
+                .orElse(DiskIdentity.CHANGED);
     }
 
-    /// Whether a lock file lists the disks in another order, on which the write-intent bitmap and the checksums depend.
-    boolean areReordered(List<String> lockFile) {
-        int previous = -1;
-        for (Marks disk : disks) {
-            int position = lockFile.indexOf(
-                    compare(disk, lockFile) == DiskIdentity.SAME
-                            ? ImageIdentity.withoutDeviceNumber(disk.proofs().getFirst())
-                            : disk.place());
-            if (position < previous) {
-                return true;
-            }
-            previous = position;
-        }
-        return false;
+    /// Whether a disk has another position than in a lock file, or none there. The write-intent bitmap, the checksums
+    /// and the checkpoint buffers depend on the positions.
+    boolean areRearranged(List<String> lockFile) {
+        List<String> recorded = recordedNames(lockFile);
+        return IntStream.range(0, disks.size()).anyMatch(index -> recorded.indexOf(name(index)) != index);
     }
 
     /// Returns the names of the disks whose storage a lock file does not show. A modified disk is not foreign.

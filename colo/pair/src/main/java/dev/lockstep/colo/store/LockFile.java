@@ -72,7 +72,10 @@ final class LockFile implements AutoCloseable {
     /// Whether the disks had other times than at the stop, and have matched their checksums.
     private boolean isVerified;
 
-    /// Whether the last start has found another disk, the disks were reordered, or an early release has written the
+    /// Whether [DiskMarks#areRearranged]. The file describes the former disks until the next [#claim].
+    private boolean isRearranged;
+
+    /// Whether the last start has found another disk, the disks were rearranged, or an early release has written the
     /// file.
     private boolean followsOtherDisk;
 
@@ -203,7 +206,7 @@ final class LockFile implements AutoCloseable {
     /// Compares the disks with the file, and prepares it for writes to the disks.
     ///
     /// @param bitmapBytes see [DiskMarks#normalize]
-    DiskIdentity compare(OptionalLong bitmapBytes, boolean isMember, Relocation.Content content) throws IOException {
+    DiskIdentity compare(OptionalLong bitmapBytes, Slot newest, Relocation.Content content) throws IOException {
         List<String> lines = marks.normalize(text, bitmapBytes);
         marks.checkSettings(lines);
         foreign = marks.foreignDisks(lines);
@@ -220,12 +223,13 @@ final class LockFile implements AutoCloseable {
             LOG.warn("the disk of the state file {} is damaged, and needs a full resync: {}", path, damage.get());
             return DiskIdentity.CHANGED;
         }
-        DiskIdentity identity = marks.compare(lines, sizes.get());
-        followsOtherDisk = lines.stream().noneMatch(Relocation::isLine)
-                || (identity == DiskIdentity.UNKNOWN && marks.areReordered(lines));
+        boolean rearranged = marks.areRearranged(lines);
+        DiskIdentity identity =
+                rearranged && newest.needsSameDisks() ? DiskIdentity.CHANGED : marks.compare(lines, sizes.get());
+        followsOtherDisk = rearranged || lines.stream().noneMatch(Relocation::isLine);
         if (identity == DiskIdentity.CHANGED) {
-            boolean fits = marks.mayBeCopies(recorded, sizes.get());
-            Rule rule = relocation.decide(marks, lines, fits, isMember, content);
+            boolean fits = !rearranged && marks.mayBeCopies(recorded, sizes.get());
+            Rule rule = relocation.decide(marks, lines, fits, newest.enrolment().isPresent(), content);
             LOG.info("{} has another identity or time than {} records; the rule {} applies", marks, path, rule);
             if (rule != Rule.REPLACED && rule != Rule.UNPROVEN) {
                 foreign = Set.of();
@@ -253,8 +257,9 @@ final class LockFile implements AutoCloseable {
         if (!grown) {
             forgetModificationTimes();
         }
-        knowsSizes = recorded.stream().allMatch(OptionalLong::isPresent);
-        if (knowsSizes) {
+        isRearranged = rearranged;
+        knowsSizes = rearranged || recorded.stream().allMatch(OptionalLong::isPresent);
+        if (knowsSizes && !rearranged) {
             recordSizes();
         }
         return identity;
@@ -287,6 +292,10 @@ final class LockFile implements AutoCloseable {
 
     boolean hasGrown() {
         return grown;
+    }
+
+    boolean isRearranged() {
+        return isRearranged;
     }
 
     boolean isVerified() {
@@ -322,6 +331,7 @@ final class LockFile implements AutoCloseable {
         }
         damage = Optional.empty();
         grown = false;
+        isRearranged = false;
         knowsSizes = true;
         recordSizes();
         if (text.equals(claim.text())
@@ -362,7 +372,7 @@ final class LockFile implements AutoCloseable {
     void recordModificationTimes() {
         try {
             if (damage.isEmpty() && !grown) {
-                append(marks.modificationTimes(sizes.get()));
+                append(marks.modificationTimes(text, sizes.get()));
             }
         } catch (IOException e) {
             LOG.debug("state file {}: the disks' modification times were not recorded: {}", path, e.getMessage());

@@ -7,6 +7,7 @@ import dev.lockstep.colo.machine.Identity;
 import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Ownership;
+import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.Standing;
 import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
@@ -101,6 +102,12 @@ public record Slot(
                 sizes,
                 storage,
                 keyId);
+    }
+
+    /// Whether the record holds only for the same disks in the same order: that of a member, or one that has buffers.
+    boolean needsSameDisks() {
+        boolean usesBuffers = record.role() == Role.SECONDARY || record.standing() == Standing.FAILING_OVER;
+        return enrolment.isPresent() || (usesBuffers && record.open() && !record.volatileBuffers());
     }
 
     byte[] encode() {

@@ -109,7 +109,7 @@ public final class StateFile implements AutoCloseable {
                     ? DiskIdentity.SAME
                     : lockFile.compare(
                             WriteIntentFile.recordedDiskBytes(bitmap(path)),
-                            newest.get().enrolment().isPresent(),
+                            newest.get(),
                             hasCrashed ->
                                     check(path, newest.get(), disk, sizes.get().size(), hasCrashed));
             StateFile file = new StateFile(
@@ -333,9 +333,14 @@ public final class StateFile implements AutoCloseable {
         return lockFile.knowsSizes();
     }
 
-    /// Whether a file was grown or copied, and may have been modified, since an open record was last stored.
+    /// Whether a file was grown or copied, or the disks were rearranged, since an open record was last stored.
     public boolean hasGrown() {
-        return lockFile.hasGrown();
+        return lockFile.hasGrown() || lockFile.isRearranged();
+    }
+
+    /// Whether a disk that the record was stored for may have been replaced or modified.
+    public boolean isTouched() {
+        return identity == DiskIdentity.CHANGED || lockFile.hasGrown();
     }
 
     /// Reads the size of each disk whose image does not show it, by the disk's name; empty if there is no record.

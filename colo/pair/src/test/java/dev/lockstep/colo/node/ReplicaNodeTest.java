@@ -386,27 +386,6 @@ class ReplicaNodeTest {
         assertEquals(1, Files.readAllBytes(disk("b"))[0]);
     }
 
-    @Slow
-    @Test
-    void the_advice_after_a_disk_was_added_leads_to_a_running_pair() throws Exception {
-        startPair(it -> it);
-        try (RemoteDevice client = open("a")) {
-            write(client, 1);
-        }
-        Objects.requireNonNull(nodes.remove("a")).close();
-        Objects.requireNonNull(nodes.remove("b")).close();
-        for (String host : List.of("a", "b")) {
-            Path added = Files.write(directory.resolve(host + ".added"), new byte[SIZE]);
-            var first = new Disks.Disk("vm1", disk(host).toString(), "raw");
-            start(host, new Disks(List.of(first, new Disks.Disk("vdb", added.toString(), "raw"))), it -> it);
-            String advice = String.valueOf(node(host).status().advice());
-            assertTrue(advice.contains("have changed, run `lockstep colo promote --to latest --force`"), advice);
-        }
-        node("a").failover(FailoverTo.LATEST, true);
-        awaitPair("a", "b");
-        assertEquals(1, Files.readAllBytes(disk("b"))[0]);
-    }
-
     @Test
     void nodes_in_different_modes_do_not_pair() throws Exception {
         start("a", it -> it);

@@ -47,7 +47,7 @@ class EarlyLockFileTest {
 
     @Test
     void the_larger_of_the_sizes_at_the_stop_and_in_the_bitmap_replaces_a_missing_size() throws IOException {
-        String stopped = marks.text() + marks.modificationTimes(List.of(2048L));
+        String stopped = marks.text() + marks.modificationTimes(marks.text(), List.of(2048L));
 
         assertEquals(OptionalLong.empty(), size(marks.text(), OptionalLong.empty()));
         assertEquals(OptionalLong.of(1024), size(marks.text(), OptionalLong.of(1024)));

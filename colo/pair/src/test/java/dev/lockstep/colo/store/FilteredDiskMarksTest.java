@@ -56,7 +56,7 @@ class FilteredDiskMarksTest {
 
     @Test
     void a_change_after_the_stop_is_noticed() throws IOException {
-        String recorded = marks().text() + marks().modificationTimes(SIZES);
+        String recorded = marks().text() + marks().modificationTimes(marks().text(), SIZES);
         assertEquals(DiskIdentity.SAME, compare(recorded));
 
         Files.setLastModifiedTime(file, FileTime.fromMillis(1000));
@@ -96,7 +96,7 @@ class FilteredDiskMarksTest {
         name = "json:{'driver':'raw','offset':512,'file':{'driver':'file','filename':'%s'}}"
                 .replace('\'', '"')
                 .formatted(file);
-        String recorded = marks().text() + marks().settingLines(List.of()) + marks().modificationTimes(SIZES);
+        String recorded = marks().text() + marks().settingLines(List.of()) + marks().modificationTimes(marks().text(), SIZES);
         Files.setLastModifiedTime(file, FileTime.fromMillis(1000));
 
         name = whole;

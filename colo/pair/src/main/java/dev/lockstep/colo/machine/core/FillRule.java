@@ -37,7 +37,8 @@ public final class FillRule {
                                 .formatted(disk, remedy);
                     case OWN, BLANK, DATA, EXPENDABLE ->
                         ("%s has data that this node's disk lacks%s, so it is not overwritten; check that both nodes have"
-                                        + " the intended disks and roles, or %s to erase that data")
+                                        + " the intended disks and roles, or %s to erase that data. An added disk must be blank on"
+                                        + " the peer, or a copy of this node's")
                                 .formatted(disk, node.content.looksBlank() ? " (this one is blank)" : "", remedy);
                 });
     }

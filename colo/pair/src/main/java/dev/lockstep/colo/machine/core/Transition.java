@@ -1,6 +1,7 @@
 package dev.lockstep.colo.machine.core;
 
 import dev.lockstep.colo.machine.Action;
+import dev.lockstep.colo.machine.DiskContent;
 import dev.lockstep.colo.machine.DiskIdentity;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Event;
@@ -164,7 +165,10 @@ public abstract class Transition<S extends NodeState> {
         if (node.damaged) {
             node.lastSynced = Optional.empty();
         }
-        DiskIdentity disk = node.damaged ? DiskIdentity.CHANGED : node.diskIdentity;
+        // An added disk stays unproven across restarts, until a join or a promotion begins a new history.
+        boolean isUnproven = node.role == Role.SECONDARY && node.content != DiskContent.OWN && !node.isDiskUnchanged();
+        boolean staysUnproven = isUnproven && node.knowsDisk() && wanted.identity().equals(record().identity());
+        DiskIdentity disk = node.damaged ? DiskIdentity.CHANGED : staysUnproven ? DiskIdentity.UNKNOWN : node.diskIdentity;
         DurableRecord next = disk == DiskIdentity.CHANGED ? wanted.opened() : wanted;
         LossMarking.storing(node, next);
         node.record = Optional.of(next);

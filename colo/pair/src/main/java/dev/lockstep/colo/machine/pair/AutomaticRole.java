@@ -96,8 +96,8 @@ enum AutomaticRole implements RolePolicy {
                 "replication continues when the peer is the primary again",
                 "it gets a full resync once the peer is the primary; if the peer is a secondary with an unchanged disk,"
                         + " run `lockstep colo failover --to latest` there. If both disks have changed, run"
-                        + " `lockstep colo promote --to latest --force` on the node with the right data, which is the last"
-                        + " primary if you have added a disk; all disks of the other node are then overwritten",
+                        + " `lockstep colo promote --to latest --force` on the node with the right data; all disks of"
+                        + " the other node are then overwritten",
                 ", so run `lockstep %s switchover` there to promote this node"
                         .formatted(node.settings.supervised() ? "vm" : "colo"));
     }

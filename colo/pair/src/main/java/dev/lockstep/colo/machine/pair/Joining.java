@@ -411,7 +411,8 @@ final class Joining {
 
     private static boolean mayServeAlone(PairTransition t, boolean force) {
         StoredState stored = new StoredState(t.node.record, t.node.diskIdentity, t.node.lastSynced);
-        return StartDecision.decide(stored, Optional.of(Role.PRIMARY), force) instanceof StartDecision.Join join
+        return (force || !t.node.content.looksBlank())
+                && StartDecision.decide(stored, Optional.of(Role.PRIMARY), force) instanceof StartDecision.Join join
                 && join.alone();
     }
 

@@ -39,7 +39,7 @@ public final class PairTransition extends Transition<PairState> {
     public void start(StartDecision decision, SyncMode sync, boolean force) {
         if (node.tampered) {
             warn(
-                    "the disk may have been modified while this node was down; all its blocks are compared with the peer's");
+                    "a disk was added, removed or possibly modified while this node was down; all blocks are compared with the peer's");
         }
         switch (decision) {
             case StartDecision.Follow _ -> startSecondary(force);

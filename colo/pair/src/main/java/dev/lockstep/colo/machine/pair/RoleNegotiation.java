@@ -176,12 +176,14 @@ final class RoleNegotiation {
 
     private static void resume(PairTransition t, Message.Known known) {
         DurableRecord theirs = known.record().orElseThrow();
+        // A client's writes would void the comparison of an unproven disk with the peer's.
+        boolean keepsComparison = t.node.content != DiskContent.OWN && !t.node.resumeFailed;
         // A peer that is one epoch ahead would be two ahead if this node crashed during the join.
         if (JoinDecision.resumes(t.record(), theirs)
                 && theirs.epoch() <= t.record().epoch()
                 && !t.node.resumeFailed) {
             Joining.begin(t, PairOperation.Joining.Purpose.RESUME, Requester.SELF, SyncMode.UNSPECIFIED);
-        } else if (CrashRecovery.joinsBeforeServing(t, known)) {
+        } else if (keepsComparison || CrashRecovery.joinsBeforeServing(t, known)) {
             Joining.begin(t, PairOperation.Joining.Purpose.RESUME, Requester.SELF, SyncMode.FULL);
         } else if (theirs.standing() == Standing.INCONSISTENT && !mayCompleteResync(t.record(), theirs)) {
             Promotion.resumeRole(t);
