@@ -91,10 +91,9 @@ enum Limit {
                         && cell.has(Operation.CRASH_OF_ALL)
                         && (outdated || cell.has(Damage.ROT));
             case LOST_MARK ->
-                cell.kind().isPair()
+                cell.has(Kind.PAIR_COLO)
                         && cell.has(Part.BITMAP)
                         && cell.has(Role.PRIMARY)
-                        && cell.has(Damage.DROPPED_WRITE, Kind.PAIR_COLO)
                         && cell.has(Operation.CRASH, Operation.CRASH_OF_ALL);
             case PEER_AWAY -> alone && lacksData;
             case ONLY_COPY ->

@@ -6,6 +6,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.FileCalls;
+import dev.lockstep.block.IoConsumer;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.checksum.ChecksumDevice;
 import dev.lockstep.block.file.FileErrors;
@@ -78,12 +79,17 @@ public final class ChecksumMarks extends TrackingFilter implements Resizable {
 
     /// Applies the marks that a crash has left, and begins without any for the disk's present size. No write is in
     /// flight.
-    void start() throws IOException {
+    ///
+    /// @param lastMarks receives the ranges that the last run has left marked, before they are cleared. It is not
+    ///     called if that run's file is lost
+    void start(IoConsumer<List<Extent>, BlockException> lastMarks) throws IOException {
         close();
         WriteIntentBitmap opened = open();
         bitmap = opened;
         if (opened != null && !opened.baseline().equals(baseline)) {
             opened.rebase(baseline);
+        } else if (opened != null) {
+            lastMarks.run(markedRanges());
         }
         checksums.flush();
         checksums.useMarks(this::markedRanges);
@@ -123,7 +129,8 @@ public final class ChecksumMarks extends TrackingFilter implements Resizable {
         List<Extent> ranges = new ArrayList<>();
         for (long from = marks.nextMarked(0), to; from < marks.regions(); from = marks.nextMarked(to)) {
             to = marks.nextUnmarked(from + 1, marks.regions());
-            ranges.add(Extent.of(from * REGION_BYTES, (to - from) * REGION_BYTES, Extent.Kind.DATA));
+            long offset = from * REGION_BYTES;
+            ranges.add(Extent.of(offset, Math.min(size(), to * REGION_BYTES) - offset, Extent.Kind.DATA));
         }
         return ranges;
     }

@@ -159,11 +159,13 @@ public final class NodeChecksums implements AutoCloseable {
     }
 
     /// Applies the marks that a crash has left. The write-intent bitmap is open.
-    public void start() throws IOException {
+    ///
+    /// @param lastMarks receives the ranges in which a pair's last run may have written recently
+    public void start(IoConsumer<List<Extent>, BlockException> lastMarks) throws IOException {
         ChecksumMarks own = pairMarks;
         Open current = open;
         if (own != null) {
-            own.start();
+            own.start(lastMarks);
         } else if (current != null) {
             current.device.useMarks(marks);
             hasStartedUnsettled = current.device.isUnsettled(0, current.device.size());
@@ -233,7 +235,7 @@ public final class NodeChecksums implements AutoCloseable {
             current.device.uncheckUnsettled();
             current.device.setSettlesByComparison(false);
             current.device.flush();
-            start();
+            start(_ -> {});
         }
     }
 
@@ -432,7 +434,7 @@ public final class NodeChecksums implements AutoCloseable {
                 } else if (image.remeasure() > bytesBefore) {
                     long _ = disk.remeasure();
                     invalidate(bytesBefore);
-                    start();
+                    start(_ -> {});
                 }
             }
         }
@@ -469,7 +471,7 @@ public final class NodeChecksums implements AutoCloseable {
                 device.markLost(split + movedBy, bad.end() - split, _ -> 0);
             }
         }
-        start();
+        start(_ -> {});
     }
 
     /// Makes [#close] store nothing, as if the process had been killed.

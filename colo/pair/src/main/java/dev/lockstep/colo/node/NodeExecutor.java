@@ -1,7 +1,9 @@
 package dev.lockstep.colo.node;
 
 import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Closer;
+import dev.lockstep.block.Extent;
 import dev.lockstep.block.filter.throttle.ThrottleGroup;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.colo.ColoMonitor;
@@ -138,7 +140,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         host = new SecondaryExecutor.Host(nodes, monitor, exports.target(), exports::targetServer, this::post);
         path = openPath();
         resources.add(this);
-        checksums.start();
+        checksums.start(this::markAfterCrash);
         unproven = resources.add(new UnprovenDisks(nodes, stateFile, hosting != null));
         Step first = NodeStart.firstStep(options, stateFile, unproven.contentAtStart(), path, checksums, hosting);
         if (first.node().membership().isEmpty() || stateFile.diskIdentity() == DiskIdentity.CHANGED) {
@@ -153,6 +155,23 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
             unproven.whenChecked(content -> actor.post(new Event.Checked(content)));
         }
         serve(first.node());
+    }
+
+    /// Adds the marks of a crashed primary's checksums to its write-intent bitmap.
+    ///
+    /// The checksums of these ranges are unsettled, so a later comparison would replace a block that differs from
+    /// the secondary's, after clients have read it. The bitmap lacks such a range if the drive has dropped a mark,
+    /// or if it was swept first.
+    private void markAfterCrash(List<Extent> recentWrites) throws BlockException {
+        boolean hasCrashedAsPrimary = stateFile
+                .record()
+                .filter(it -> it.open() && it.role() == Role.PRIMARY)
+                .isPresent();
+        if (hasCrashedAsPrimary) {
+            for (Extent range : recentWrites) {
+                path.outOfSync().change(range.offset(), range.length());
+            }
+        }
     }
 
     private DataPath openPath() throws IOException {

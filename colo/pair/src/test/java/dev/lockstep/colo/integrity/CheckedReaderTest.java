@@ -55,7 +55,7 @@ class CheckedReaderTest {
         stateFile = StateFiles.open(state, disks);
         checksums = new NodeChecksums(
                 new NodeChecksums.Settings(state, true, false, false), nodes, stateFile, List::of, _ -> {});
-        checksums.start();
+        checksums.start(_ -> {});
         checksums.disk().write(0, ByteBuffer.allocate(2 * BLOCK_BYTES).put(BLOCK_BYTES, (byte) 1), WriteFlag.NONE);
         checksums.device().orElseThrow().adopt(0, 2 * SIZE);
         nodes.disk().write(0, ByteBuffer.wrap(new byte[] {9}), WriteFlag.NONE);

@@ -23,7 +23,7 @@ class ChecksumMarksTest extends TrackerContract {
     protected BlockDevice track(Gate disk) throws Exception {
         var checksums = ChecksumDevice.open(disk, new Gate(new MemoryDevice(3 << 20)), new ChecksumCache(1));
         marks = new ChecksumMarks(checksums, directory.resolve("marks"));
-        marks.start();
+        marks.start(_ -> {});
         return marks;
     }
 

@@ -85,7 +85,7 @@ class NodeChecksumsTest {
         nodes = new PairNodes(monitor.daemon(), "vm1", disks);
         checksums = new NodeChecksums(
                 new NodeChecksums.Settings(state, !isPair, false, false), nodes, stateFile, List::of, _ -> {});
-        checksums.start();
+        checksums.start(_ -> {});
         enrolment = new Enrolment("a", Optional.of(Membership.first("a", members, 2)));
         storeState();
     }

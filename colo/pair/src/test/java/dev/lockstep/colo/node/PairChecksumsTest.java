@@ -315,6 +315,33 @@ class PairChecksumsTest {
         assertStored(0, 2, 2);
     }
 
+    /// The checksums would otherwise restore the write after the client has read the old data.
+    @Slow
+    @Test
+    void a_crashed_primary_copies_back_a_write_whose_mark_its_drive_has_dropped() throws Exception {
+        startPair(SyncMode.NONE);
+        write(PRIMARY, 0, 1);
+        stopPair();
+        startPair(SyncMode.UNSPECIFIED);
+        Path bitmap = StateFile.bitmap(state(PRIMARY));
+        byte[] unmarked = Files.readAllBytes(bitmap);
+        assertEquals(3, firstMark(bitmap));
+        try (RemoteDevice client = open(PRIMARY)) {
+            client.write(0, ByteBuffer.allocate(BLOCK_BYTES).put(0, (byte) 2), WriteFlag.NONE);
+        }
+        byte[] unflushed = Files.readAllBytes(StateFile.checksums(state(PRIMARY)));
+        Objects.requireNonNull(nodes.remove(PRIMARY)).crash();
+        rot(PRIMARY, 0, 1);
+        Files.write(StateFile.checksums(state(PRIMARY)), unflushed);
+        Files.write(bitmap, unmarked);
+        eventually(() -> assertEquals(State.DEGRADED, node(SECONDARY).status().state()));
+
+        startPrimary(SyncMode.FULL);
+
+        assertStored(0, 2, 2);
+        assertEquals(2, read(PRIMARY, 0));
+    }
+
     @Slow
     @Test
     void a_crashed_primary_does_not_copy_damage_back() throws Exception {
