@@ -1,6 +1,6 @@
 package dev.lockstep.colo.machine;
 
-/// The faults that a pair survives without an operator, and with one exception without losing an acknowledged write.
+/// The faults that a pair survives without an operator, and with two exceptions without losing an acknowledged write.
 enum SingleFault {
     /// One host loses its power, and starts again at once.
     POWER_CUT,
@@ -10,8 +10,13 @@ enum SingleFault {
     COPY_BACK_DISCONNECTED,
     /// The primary loses its power, and again when it copies back.
     COPY_BACK_CRASHED,
-    /// The primary loses its power, and its secondary ends every copy back. That does lose unflushed writes.
-    COPY_BACK_NEVER_COMPLETES,
+    /// The primary loses its power, and the connection breaks in each of many copies back.
+    COPY_BACK_OVER_FLAKY_LINK,
+    /// The primary loses its power, and the link is down for longer than every time-out during its join.
+    COPY_BACK_AFTER_OUTAGE,
+    /// The primary loses its power, and its secondary's drive fails every copy back, but passes its tests. That does
+    /// lose unflushed writes.
+    COPY_BACK_FROM_DEAD_DRIVE,
     /// One drive fails its write-backs.
     FAILED_WRITE_BACK,
     /// The drive of a primary fails its write-backs while the secondary is away. That does lose unflushed writes.

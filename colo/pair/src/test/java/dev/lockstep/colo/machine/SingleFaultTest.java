@@ -121,7 +121,7 @@ class SingleFaultTest {
             List<String> trace = new ArrayList<>();
             PairWorld world =
                     new PairWorld(Seeds.get() + history, Mutation.NONE, new EnumMap<>(Probe.class), trace::add);
-            world.survive(SingleFault.COPY_BACK_NEVER_COMPLETES);
+            world.survive(SingleFault.COPY_BACK_FROM_DEAD_DRIVE);
 
             boolean hasCopied = trace.stream().anyMatch(it -> it.contains("-> CopyBack"));
             long warnings =

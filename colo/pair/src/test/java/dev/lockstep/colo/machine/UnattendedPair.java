@@ -1,10 +1,12 @@
 package dev.lockstep.colo.machine;
 
 import dev.lockstep.colo.machine.SimulatedDrive.Condition;
+import dev.lockstep.colo.machine.pair.PairOperation;
 import java.util.Arrays;
 import java.util.Comparator;
 import java.util.List;
 import java.util.Optional;
+import java.util.function.BooleanSupplier;
 import java.util.stream.Stream;
 
 /// Simulates a pair whose nodes choose their roles automatically and are restarted by a service manager.
@@ -15,6 +17,8 @@ record UnattendedPair(PairWorld world, PairRuntime runtime, PairScheduler schedu
 
     /// One minute.
     private static final int TICKS_MAX = 300;
+
+    private static final int INTERRUPTIONS_MAX = 20;
 
     void run(int moves) {
         startPair();
@@ -70,7 +74,9 @@ record UnattendedPair(PairWorld world, PairRuntime runtime, PairScheduler schedu
             case COPY_BACK_TO_FULL_DRIVE -> interruptCopyBack(() -> world.a.drive.become(Condition.FULL));
             case COPY_BACK_DISCONNECTED -> interruptCopyBack(this::breakConnection);
             case COPY_BACK_CRASHED -> interruptCopyBack(() -> world.crash(world.a, /* power= */ true));
-            case COPY_BACK_NEVER_COMPLETES -> interruptEveryCopyBack();
+            case COPY_BACK_OVER_FLAKY_LINK -> copyBackOverFlakyLink();
+            case COPY_BACK_AFTER_OUTAGE -> interruptJoin();
+            case COPY_BACK_FROM_DEAD_DRIVE -> copyBackFromDeadDrive();
             case FAILED_WRITE_BACK -> serveWith(Condition.FAILING, victim);
             case FAILED_WRITE_BACK_ALONE -> {
                 world.link.up = false;
@@ -85,7 +91,7 @@ record UnattendedPair(PairWorld world, PairRuntime runtime, PairScheduler schedu
         }
         recover();
         boolean mayLose =
-                fault == SingleFault.FAILED_WRITE_BACK_ALONE || fault == SingleFault.COPY_BACK_NEVER_COMPLETES;
+                fault == SingleFault.FAILED_WRITE_BACK_ALONE || fault == SingleFault.COPY_BACK_FROM_DEAD_DRIVE;
         for (int block = 0; block < Host.BLOCKS && !mayLose; block++) {
             Invariants.require(
                     world.a.contents()[block] >= world.invariants.lastAcknowledged[block],
@@ -134,21 +140,67 @@ record UnattendedPair(PairWorld world, PairRuntime runtime, PairScheduler schedu
         }
     }
 
-    private void interruptEveryCopyBack() {
+    /// Cuts the primary's power, and injects a fault into each copy back up to a limit. Returns how many have met it.
+    private int interruptCopiesBack(Runnable fault) {
         world.crash(world.a, /* power= */ true);
         restartIfDown(world.a);
-        for (int copies = 0; awaitCopyBack(); copies++) {
-            Invariants.require(copies < 10, "a primary with a working disk does not copy back for ever");
-            breakConnection();
+        int copies = 0;
+        for (; copies < INTERRUPTIONS_MAX && awaitCopyBack(); copies++) {
+            fault.run();
             while (world.a.pending.stream().anyMatch(Action.CopyBack.class::isInstance)) {
                 scheduler.progress();
             }
         }
+        return copies;
+    }
+
+    private void copyBackOverFlakyLink() {
+        int copies = interruptCopiesBack(this::breakConnection);
+        Invariants.require(copies == 0 || copies == INTERRUPTIONS_MAX, "a copy back outlasts the failures of the link");
+    }
+
+    private void copyBackFromDeadDrive() {
+        int copies = interruptCopiesBack(() -> {
+            world.hadDiskFailure = true;
+            world.b.diskFailed = true;
+            runtime.step(world.b, new Event.DiskFailed("cannot read", /* flush= */ false));
+            breakConnection();
+            // The drive passes its test before the primary's next join.
+            while (world.b.isUp() && world.b.up().diskState() == DiskState.FAILED) {
+                world.advanceClock(TICK_MILLIS);
+                runtime.step(world.b, new Event.Clock());
+                runtime.finishOne(world.b);
+            }
+        });
+        Invariants.require(copies <= 1, "a primary does not repeat the copy from a failed drive");
+    }
+
+    /// Cuts the primary's power, and then the link when the primary has sent the join for its copy back.
+    private void interruptJoin() {
+        world.crash(world.a, /* power= */ true);
+        restartIfDown(world.a);
+        // An arbiter lets either node serve during an outage.
+        if (world.a.up().settings().arbitrated()
+                || !runUntil(() -> world.a.up().operation instanceof PairOperation.Joining it && it.copiesBack())) {
+            return;
+        }
+        world.link.up = false;
+        breakConnection();
+        for (int tick = 0; tick < TICKS_MAX / 5; tick++) {
+            tick();
+        }
+        world.link.up = true;
+        Invariants.require(awaitCopyBack(), "a copy back outlasts the failures of the link");
     }
 
     /// Runs until the primary begins to copy back, and returns false if the pair continues without that.
     private boolean awaitCopyBack() {
-        while (world.a.pending.stream().noneMatch(Action.CopyBack.class::isInstance)) {
+        return runUntil(() -> world.a.pending.stream().anyMatch(Action.CopyBack.class::isInstance));
+    }
+
+    /// Runs the recovery of a crashed primary until a condition holds, and returns false if it ends before that.
+    private boolean runUntil(BooleanSupplier condition) {
+        while (!condition.getAsBoolean()) {
             if (world.b.is(Role.PRIMARY) || scheduler.bothAre(State.SYNCING)) {
                 return false;
             }

@@ -106,6 +106,7 @@ public final class LocalFailure {
             LossMarking.writeBackFailed(t.node);
         }
         if (t.node.role == Role.SECONDARY) {
+            t.node.diskFailedSinceJoin = true;
             t.node.lostUnflushedWrites |= failed.flush();
         } else {
             t.primaryDiskFailed(reason);

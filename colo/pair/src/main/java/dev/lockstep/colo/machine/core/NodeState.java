@@ -77,6 +77,9 @@ public abstract class NodeState implements ReplicaState, Cloneable {
     /// Secondary: whether a failed flush may have dropped writes of the session.
     public boolean lostUnflushedWrites;
 
+    /// Secondary: whether the disk has failed since the node last accepted a join, even if it has passed a test since.
+    public boolean diskFailedSinceJoin;
+
     /// Secondary: whether `--force` allows a primary to overwrite what only this disk holds. A session or a change of
     /// role ends that, so it is false in a session and on a primary.
     public boolean allowOverwrite;

@@ -90,6 +90,7 @@ public final class SecondarySession {
         boolean full = join.sync() == SyncMode.FULL;
 
         t.node.allowOverwrite = false;
+        t.node.diskFailedSinceJoin = false;
         t.node.content = DiskContent.OWN;
         t.node.error = Optional.empty();
         t.peer.beginSession(join.session(), t.nanos);

@@ -72,6 +72,10 @@ final class Acceptance {
         if (t.peer.connected) {
             return Optional.of(Refusal.of("the secondary is still connected to a primary"));
         }
+        if (CrashRecovery.repeatsFailedCopy(t, join)) {
+            return Optional.of(
+                    new Refusal(Refusal.Code.DISK_FAILED, "the secondary's disk has failed during the copy"));
+        }
         if (t.node.record.isPresent() && !movesForward(t.record().identity(), join.identity())) {
             return Optional.of(
                     new Refusal(Refusal.Code.SESSION_OVER, "the secondary has been through this session already"));

@@ -15,17 +15,15 @@ import dev.lockstep.colo.machine.core.Stamps;
 /// serve its clients. A disk that another program may have changed after the crash is copied back whole.
 ///
 /// The restart races with the secondary's heartbeat time-out. A secondary that has not noticed the crash yet is still
-/// connected to the old process, and rejects every join. A failed join is therefore no reason to serve without the
-/// peer's writes, until that time-out and [Timing#REJOIN_NANOS] have passed.
+/// connected to the old process, and rejects every join. The primary therefore serves without the peer's writes only
+/// when its joins have been rejected for that time-out and [Timing#REJOIN_NANOS]. A failure of the link is no
+/// rejection, and is retried without a limit.
 final class CrashRecovery {
     /// About as much as a link carries in the time of a failover.
     private static final long QUICK_COPY_BYTES = 256L << 20;
 
     /// Bits 64 to 95 of the generation of a join that copies back. They are part of the peer's state file.
     private static final int COPY_BACK_MARK = 0x6261636b;
-
-    /// A secondary whose drive is dead may accept every join, and must not keep the primary from serving.
-    private static final int FAILED_COPIES_MAX = 5;
 
     static final String RESTORED =
             "this disk lacks writes that the peer has, as after a restore from a snapshot, so it does not become the primary again; run `lockstep colo failover --to latest --force` on the peer";
@@ -55,7 +53,11 @@ final class CrashRecovery {
     /// same: the resync of such a join begins when the disks are equal.
     static boolean isCopyBackSource(DurableRecord record) {
         return record.standing() == Standing.INCONSISTENT
-                && (int) record.identity().generation().high() == COPY_BACK_MARK;
+                && isCopyBack(record.identity().generation());
+    }
+
+    private static boolean isCopyBack(Nonce generation) {
+        return (int) generation.high() == COPY_BACK_MARK;
     }
 
     /// Whether the peer has accepted a join that copies back, and this node has not stored that join. The peer's record
@@ -115,24 +117,30 @@ final class CrashRecovery {
         return peer.sameDisk() && Stamps.of(peer) != 0 && !Lineage.isBehind(Stamps.of(peer), t.node.stamp);
     }
 
-    /// Counts a failed copy back unless this node's own disk has failed, and warns if it was the last attempt.
-    static void countFailedCopy(PairTransition t, String reason) {
-        if (t.node.diskFailure.isPresent()) {
-            return;
-        }
-        t.node.failedCopiesBack++;
-        if (t.node.failedCopiesBack == FAILED_COPIES_MAX) {
-            t.warn(
-                    ("the copy from the secondary has failed %d times (%s), so this node serves its own disk. Writes that"
-                                    + " were not flushed before the crash may be lost; check the link and the secondary's drive")
-                            .formatted(FAILED_COPIES_MAX, reason));
+    /// Secondary: whether a join would repeat a copy back during which this disk has failed. A dead drive can pass its
+    /// test, and would keep the primary from serving if this node accepted every such join.
+    static boolean repeatsFailedCopy(PairTransition t, Message.Join join) {
+        return t.node.diskFailedSinceJoin
+                && isCopyBack(join.identity().generation())
+                && t.node.record.filter(CrashRecovery::isCopyBackSource).isPresent();
+    }
+
+    /// Reports it if this node is about to serve without the writes that it should have copied back.
+    static void reportAbandonedCopy(PairTransition t, Message.Known peer) {
+        if (copiesBack(t, peer) && hasGivenUpJoining(t, peer)) {
+            t.node.joinRejection.ifPresent(rejection -> t.report(
+                    ("cannot copy back from the secondary (%s), so this node serves its own disk. Writes that were not"
+                                    + " flushed before the crash may be lost; check the secondary")
+                            .formatted(rejection.reason())));
         }
     }
 
-    /// Whether joins have failed for so long or so often that this node serves without the peer's writes.
+    /// Whether joins have been rejected for so long that this node serves without the peer's writes.
     private static boolean hasGivenUpJoining(PairTransition t, Message.Known peer) {
-        boolean isLate = t.silentNanos() > peer.details().heartbeatTimeoutNanos() + Timing.REJOIN_NANOS;
-        return (t.node.resumeFailed && isLate) || t.node.failedCopiesBack >= FAILED_COPIES_MAX;
+        long limitNanos = peer.details().heartbeatTimeoutNanos() + Timing.REJOIN_NANOS;
+        return t.node.joinRejection
+                .filter(it -> it.lastNanos() - it.firstNanos() > limitNanos)
+                .isPresent();
     }
 
     /// Whether this node has crashed as the primary, and has acknowledged nothing without the peer.

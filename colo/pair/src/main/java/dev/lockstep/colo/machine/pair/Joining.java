@@ -28,6 +28,7 @@ import dev.lockstep.colo.machine.core.Stamps;
 import dev.lockstep.colo.machine.pair.PairOperation.Joining.Plan;
 import dev.lockstep.colo.machine.pair.PairOperation.Joining.Purpose;
 import dev.lockstep.colo.machine.pair.PairOperation.Joining.Stage;
+import dev.lockstep.colo.machine.pair.PairState.JoinRejection;
 import java.util.Optional;
 
 /// Begins a session, on the primary's side.
@@ -351,7 +352,6 @@ final class Joining {
                 if (trustsOperator(operation)) {
                     announceHold(t);
                 }
-                t.node.failedCopiesBack = 0;
                 boolean partial = operation.lastSynced().isPresent();
                 t.become(
                         full ? State.SYNCING : State.RUNNING,
@@ -406,6 +406,7 @@ final class Joining {
             t.await(operation.at(Stage.DOUBTING, t.store(record(t, operation, Standing.PAIRED))));
         } else {
             abandon(t, operation, reason);
+            t.node.joinRejection = Optional.empty();
         }
     }
 
@@ -437,12 +438,15 @@ final class Joining {
             case RESUME, TAKEOVER, RESIZE -> {
                 t.node.resumeFailed = true;
                 if (accepted && operation.copiesBack() && t.sharesHistory()) {
-                    CrashRecovery.countFailedCopy(t, reason);
                     // This disk may still lack acknowledged writes, so the node negotiates its role again.
                     Demotion.demote(t, RoleChange.START, reason);
                 } else if (t.node.role == Role.PRIMARY) {
                     t.noteError(reason);
                     PrimarySide.continueOrHold(t, reason);
+                } else {
+                    long firstNanos =
+                            t.node.joinRejection.map(JoinRejection::firstNanos).orElse(t.nanos);
+                    t.node.joinRejection = Optional.of(new JoinRejection(firstNanos, t.nanos, reason));
                 }
             }
         }

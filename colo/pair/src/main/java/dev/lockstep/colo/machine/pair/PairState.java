@@ -83,8 +83,11 @@ public final class PairState extends NodeState {
     /// resynchronises.
     boolean resumeFailed;
 
-    /// How many copies back have failed since this process last completed a join, although its own disk worked.
-    int failedCopiesBack;
+    /// A series of joins that either node has rejected, with the reason for the last.
+    record JoinRejection(long firstNanos, long lastNanos, String reason) {}
+
+    /// Secondary: the rejected joins of a former primary, since the last role change or failure of the link.
+    Optional<JoinRejection> joinRejection = Optional.empty();
 
     /// Secondary: whether the peer has rejected a handover since the last role change.
     boolean takeOverRefused;

@@ -202,6 +202,7 @@ public final class PairTransition extends Transition<PairState> {
         node.hasPreSyncSnapshot = false;
         node.endOutdateNotice();
         node.resumeFailed = false;
+        node.joinRejection = Optional.empty();
         node.takeOverRefused = false;
         super.changeRole(role, cause, reason);
     }

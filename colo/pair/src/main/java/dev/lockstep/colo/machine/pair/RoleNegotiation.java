@@ -20,6 +20,7 @@ import dev.lockstep.colo.machine.Timing;
 import dev.lockstep.colo.machine.core.FillRule;
 import dev.lockstep.colo.machine.core.PeerState;
 import dev.lockstep.colo.machine.core.Requester;
+import java.util.Optional;
 
 /// Decides the roles of two nodes that choose them automatically, from what both have stored.
 ///
@@ -124,8 +125,11 @@ final class RoleNegotiation {
             decide(t, known);
         } else if (outcome instanceof Event.Refused(long _, Refusal refusal) && refusal.code() == Refusal.Code.OTHER) {
             t.report(refusal.reason());
-        } else if (outcome instanceof Event.Unreachable && mayClaimRole(t)) {
-            Promotion.claimRole(t);
+        } else if (outcome instanceof Event.Unreachable) {
+            t.node.joinRejection = Optional.empty();
+            if (mayClaimRole(t)) {
+                Promotion.claimRole(t);
+            }
         }
     }
 
@@ -178,6 +182,7 @@ final class RoleNegotiation {
         DurableRecord theirs = known.record().orElseThrow();
         // A client's writes would void the comparison of an unproven disk with the peer's.
         boolean keepsComparison = t.node.content != DiskContent.OWN && !t.node.resumeFailed;
+        CrashRecovery.reportAbandonedCopy(t, known);
         // A peer that is one epoch ahead would be two ahead if this node crashed during the join.
         if (JoinDecision.resumes(t.record(), theirs)
                 && theirs.epoch() <= t.record().epoch()
