@@ -216,6 +216,13 @@ class ChainFilesTest extends ImgFixture {
         succeed("compare @data @top");
     }
 
+    @Test
+    void a_rebase_that_names_only_a_format_keeps_the_backing_file() {
+        succeed("create -f qcow2 -b data -F raw @top");
+        assertEquals(1, img("rebase -u -F raw @top"));
+        succeed("compare @data @top");
+    }
+
     /// With lazy refcounts, QEMU can store an L2 entry before the data that extends the file.
     @ParameterizedTest
     @ValueSource(booleans = {false, true})

@@ -157,6 +157,10 @@ final class RebaseCommand implements Callable<Integer> {
         if (name() != null && backingFormat == null) {
             throw refused("backing format must be specified");
         }
+        if (backing == null && backingFormat != null) {
+            throw new BlockException(
+                    Kind.INVALID, "cannot use -F without -b. Name the backing file, or pass -b '' to remove it");
+        }
         if (backingFormat != null && !backingFormat.equals("raw") && !Formats.isFormat(backingFormat)) {
             throw new BlockException(Kind.INVALID, "Invalid format name: '%s'".formatted(backingFormat));
         }
