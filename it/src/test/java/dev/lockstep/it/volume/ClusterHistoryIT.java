@@ -263,7 +263,10 @@ class ClusterHistoryIT {
         on(host).fill("touched", 2);
         for (boolean accepted : List.of(true, false)) {
             cluster.stop(host);
-            Files.setLastModifiedTime(home(host, volume).resolve("disk.raw"), FileTime.fromMillis(accepted ? 0 : 1000));
+            // The checksums would acquit an image with only another time. The journal has the changed block.
+            Path image = home(host, volume).resolve("disk.raw");
+            Rot.flip(image, 0);
+            Files.setLastModifiedTime(image, FileTime.fromMillis(accepted ? 0 : 1000));
             var _ = cluster.start(host);
             cluster.awaitAttention(host, "snapshot recover touched@one --from " + host);
             if (accepted) {
