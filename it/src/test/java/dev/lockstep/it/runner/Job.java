@@ -89,7 +89,8 @@ sealed interface Job {
                     "--sun-misc-unsafe-memory-access=allow",
                     "--add-opens=java.base/java.lang=ALL-UNNAMED",
                     "-XX:ReservedCodeCacheSize=240m"));
-            if (!shipped) {
+            // A system test's own JVM is not the program's, and its C2 would take a core from the servers.
+            if (!shipped || selections.getFirst().type().isSystemTest()) {
                 command.addAll(List.of(BRIEF_JVM.split(" ")));
             }
             for (String library : libraries.split(":", -1)) {
