@@ -388,6 +388,18 @@ class MemberSimulationTest {
     }
 
     @Test
+    void a_switchover_to_a_member_that_is_restarting_is_rejected() {
+        forEachHistory(1, world -> {
+            begin(world, 2, 0);
+            Optional<Membership> before = world.arbiter.stored();
+            world.command(world.host("A"), new Order.AwaitRestart("B"));
+            world.command(world.host("A"), new Order.Switchover(Optional.of("B")));
+            serveContinuously(world);
+            assertEquals(before, world.arbiter.stored());
+        });
+    }
+
+    @Test
     void a_resize_keeps_the_primary_and_the_in_sync_set() {
         forEachHistory(FAULT_HISTORIES, world -> {
             begin(world, world.any(List.of(2, 3, 5)), 0);

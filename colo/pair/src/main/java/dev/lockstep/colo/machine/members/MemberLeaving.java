@@ -61,12 +61,15 @@ final class MemberLeaving {
     }
 
     /// Returns a member that has every acknowledged write, preferably one that needs no reconciliation.
+    ///
+    /// @param wanted the target of a switchover. One that is restarting does not qualify, because the others would
+    ///     leave the in-sync set to be compared with it
     private static Optional<String> successor(MemberTransition t, Optional<String> wanted) {
         return t.node.members.values().stream()
                 .filter(it -> it.required && t.membership().inSync().contains(it.name))
                 .filter(it -> it.isEqual()
                         || it.admission().filter(Message.Admission::survivor).isPresent())
-                .filter(it -> wanted.orElse(it.name).equals(it.name))
+                .filter(it -> wanted.isEmpty() || (wanted.get().equals(it.name) && !it.isAwaited(t.nanos)))
                 .max(Comparator.comparing(MemberPeer::isEqual))
                 .map(it -> it.name);
     }
