@@ -57,7 +57,7 @@ final class UnprovenDisks implements Closeable {
         unproven = nodes.parts().stream()
                 .filter(_ -> !isHosted)
                 .filter(it -> stateFile.isForeign(it.disk())
-                        || (stateFile.isTouched() && BlankCheck.isBlank(it.edge(), /* needsProof= */ false)))
+                        || (stateFile.isTouched(it.disk()) && BlankCheck.isBlank(it.edge(), /* needsProof= */ false)))
                 .toList();
         checked = unproven.isEmpty()
                 ? CompletableFuture.completedFuture(DiskContent.OWN)

@@ -356,14 +356,18 @@ public final class DiskMarks {
 
     /// Gives a lock file's unnamed disk the name of the first disk, which needs one when a second disk is added.
     private List<String> nameSingleDisk(List<String> lockFile) {
-        return recordedNames(lockFile).contains("") ? lockFile.stream().map(this::withFirstName).toList() : lockFile;
+        return recordedNames(lockFile).contains("")
+                ? lockFile.stream().map(this::withFirstName).toList()
+                : lockFile;
     }
 
     private String withFirstName(String line) {
         if (isSize(line) || isSetting(line)) {
             return (line + " " + name(0)).strip();
         }
-        return line.startsWith(STOPPED) || Relocation.isLine(line) ? line : disks.getFirst().prefix() + line;
+        return line.startsWith(STOPPED) || Relocation.isLine(line)
+                ? line
+                : disks.getFirst().prefix() + line;
     }
 
     /// Converts the lines of release 0.1.0, which has described a file by its place and its inode number alone.
@@ -495,9 +499,16 @@ public final class DiskMarks {
         return HexFormat.of().toHexDigits(Digests.crc32c(StandardCharsets.UTF_8.encode(facts)));
     }
 
-    /// Whether a file has been modified since its node was stopped, even if it has only grown.
-    boolean hasModifiedFile(List<String> lockFile) {
-        return IntStream.range(0, disks.size()).anyMatch(index -> wasModified(index, lockFile, UNKNOWN_SIZE));
+    /// Returns the names of the disks that have been modified since their node was stopped, or have only grown.
+    Set<String> modifiedDisks(List<String> lockFile) {
+        return IntStream.range(0, disks.size())
+                .filter(index -> wasModified(index, lockFile, UNKNOWN_SIZE))
+                .mapToObj(this::name)
+                .collect(Collectors.toSet());
+    }
+
+    Set<String> names() {
+        return disks.stream().map(it -> it.disk().name()).collect(Collectors.toSet());
     }
 
     private static DiskIdentity compare(Marks disk, List<String> stored) {

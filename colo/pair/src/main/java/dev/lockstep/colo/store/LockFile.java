@@ -65,9 +65,9 @@ final class LockFile implements AutoCloseable {
 
     private boolean knowsSizes = true;
 
-    /// Whether a file has grown while the node was stopped, or is a copy that only the peer can confirm. The lines of
-    /// that stop stay until the next [#claim].
-    private boolean grown;
+    /// The names of the disks that have grown while the node was stopped, or are copies that only the peer can confirm.
+    /// The lines of that stop stay until the next [#claim].
+    private Set<String> grown = Set.of();
 
     /// Whether the disks had other times than at the stop, and have matched their checksums.
     private boolean isVerified;
@@ -234,8 +234,8 @@ final class LockFile implements AutoCloseable {
             if (rule != Rule.REPLACED && rule != Rule.UNPROVEN) {
                 foreign = Set.of();
                 isVerified = rule == Rule.VERIFIED;
-                grown = rule == Rule.PARTLY_VERIFIED;
-                if (!grown) {
+                grown = rule == Rule.PARTLY_VERIFIED ? marks.names() : Set.of();
+                if (!hasGrown()) {
                     claim();
                 }
                 return DiskIdentity.SAME;
@@ -253,8 +253,8 @@ final class LockFile implements AutoCloseable {
             damage = Optional.of("%s was replaced or modified".formatted(marks));
             return identity;
         }
-        grown = marks.hasModifiedFile(lines);
-        if (!grown) {
+        grown = marks.modifiedDisks(lines);
+        if (!hasGrown()) {
             forgetModificationTimes();
         }
         isRearranged = rearranged;
@@ -291,7 +291,11 @@ final class LockFile implements AutoCloseable {
     }
 
     boolean hasGrown() {
-        return grown;
+        return !grown.isEmpty();
+    }
+
+    boolean hasGrown(String disk) {
+        return grown.contains(disk);
     }
 
     boolean isRearranged() {
@@ -330,7 +334,7 @@ final class LockFile implements AutoCloseable {
             rewrite(marks.text() + relocation.line() + marks.sizeLines(List.of(), sizes.get()));
         }
         damage = Optional.empty();
-        grown = false;
+        grown = Set.of();
         isRearranged = false;
         knowsSizes = true;
         recordSizes();
@@ -371,7 +375,7 @@ final class LockFile implements AutoCloseable {
     /// Appends the modification times of the disks, which are closed.
     void recordModificationTimes() {
         try {
-            if (damage.isEmpty() && !grown) {
+            if (damage.isEmpty() && !hasGrown()) {
                 append(marks.modificationTimes(text, sizes.get()));
             }
         } catch (IOException e) {

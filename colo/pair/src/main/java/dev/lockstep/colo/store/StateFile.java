@@ -338,9 +338,9 @@ public final class StateFile implements AutoCloseable {
         return lockFile.hasGrown() || lockFile.isRearranged();
     }
 
-    /// Whether a disk that the record was stored for may have been replaced or modified.
-    public boolean isTouched() {
-        return identity == DiskIdentity.CHANGED || lockFile.hasGrown();
+    /// Whether a disk may have been replaced or modified since the record was stored.
+    public boolean isTouched(Disks.Disk disk) {
+        return identity == DiskIdentity.CHANGED || lockFile.hasGrown(disk.name());
     }
 
     /// Reads the size of each disk whose image does not show it, by the disk's name; empty if there is no record.

@@ -18,6 +18,7 @@ import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardCopyOption;
+import java.nio.file.StandardOpenOption;
 import java.util.Arrays;
 import java.util.List;
 import org.junit.jupiter.api.Test;
@@ -109,6 +110,40 @@ class AddedDisksTest extends LocalNodes {
         names = List.of("");
         start("b");
         node("b").failover(FailoverTo.LATEST, false);
+    }
+
+    @Test
+    void a_primary_that_waits_with_a_blank_added_disk_advises_how_to_serve_without_force() throws Exception {
+        runPair(/* outdatesSecondary= */ true, "vda");
+        add(BLANK, BLANK, "vda", "vdb");
+        start("a");
+        awaitStatus("a", "without that disk");
+        stop("a");
+
+        names = List.of("vda");
+        start("a");
+        assertEquals(Role.PRIMARY, node("a").status().role());
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"a", "b"})
+    void an_unused_disk_needs_no_peer_after_another_one_has_grown(String host) throws Exception {
+        runPair(/* outdatesSecondary= */ false, "vda");
+        add(BLANK, BLANK, "vda", "vdb");
+        start("b", "a");
+        awaitRunning();
+        if (host.equals("a")) {
+            crash("b");
+            node("a").goAlone();
+        }
+        stopPair();
+        Files.write(image(host, "vda"), filled(BLANK), StandardOpenOption.APPEND);
+
+        start(host);
+        if (host.equals("b")) {
+            node("b").failover(FailoverTo.LATEST, false);
+        }
+        assertEquals(Role.PRIMARY, node(host).status().role());
     }
 
     @ParameterizedTest

@@ -19,6 +19,10 @@ import java.util.Optional;
 
 /// Chooses the [Advice] for the node of a pair.
 final class PairAdvice {
+    /// Why a node with a blank unproven disk does not serve without its peer.
+    static final String BLANK_DISK = "a disk of this node is blank, and the peer's may have data; start the peer, or"
+            + " restart this node without that disk if you have added it";
+
     /// Why a node that reconnects automatically does not resynchronise its peer.
     static final String UNKNOWN_DISK =
             "this disk is not copied automatically, because it may not be the one that the state"
@@ -116,6 +120,9 @@ final class PairAdvice {
         }
         if (node.diskIdentity == DiskIdentity.CHANGED) {
             return Optional.of(failover(node, "this disk was replaced or modified; " + remedies.changedDisk()));
+        }
+        if (node.content.looksBlank()) {
+            return Optional.of(failover(node, BLANK_DISK));
         }
         String usable = isCopyBackSource(node)
                 ? "this disk is usable, because the peer has only copied from it after a crash; "

@@ -347,8 +347,7 @@ public final class Promotion {
             return Optional.of("this node's disk was replaced or modified since it was last in sync");
         }
         if (node.content.looksBlank()) {
-            return Optional.of("a disk of this node is blank, and the peer's may have data; if you have added it, start"
-                    + " the peer, or restart this node without that disk");
+            return Optional.of(PairAdvice.BLANK_DISK);
         }
         boolean latest = to == FailoverTo.LATEST;
         if (!latest && node.settings.supervised() && node.standby == Standby.NONE) {
