@@ -133,7 +133,7 @@ class PairDeviceTest {
             before[0] = now;
             return still;
         });
-        assertTrue(writers.stream().noneMatch(Request::done));
+        assertTrue(acknowledged.get() < remote.failAtWrite, "only the writes that the peer has are acknowledged");
         device.permit(Acknowledgement.LOCAL_ONLY);
         Peers.detachAll(device);
         writers.forEach(Request::succeeds);
