@@ -3,6 +3,7 @@ package dev.lockstep.colo.machine;
 import dev.lockstep.colo.machine.PairHost.Write;
 import dev.lockstep.colo.machine.core.NodeState;
 import dev.lockstep.colo.machine.core.Operation;
+import dev.lockstep.colo.machine.core.Trigger;
 import dev.lockstep.colo.machine.pair.PairOperation;
 import dev.lockstep.colo.machine.pair.PairOperation.Promoting.Plan;
 import dev.lockstep.colo.machine.pair.PairState;
@@ -175,6 +176,9 @@ final class Invariants {
         }
         host.inSession = false;
         host.hasUnreplicatedWrites |= record.standing() != Standing.PAIRED && host.stored.isPresent();
+        // The node may crash before it reports the new role.
+        host.promotedByOperator |= host.up().operation instanceof PairOperation.Promoting promoting
+                && promoting.plan().trigger() == Trigger.OPERATOR;
         if (alone || record.standing() == Standing.PAIRED) {
             host.emptyBuffers();
             host.expectDisk();
