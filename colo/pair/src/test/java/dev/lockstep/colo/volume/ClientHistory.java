@@ -56,7 +56,7 @@ final class ClientHistory {
         final String host;
         final RemoteDevice device;
 
-        /// The last error of a read or a flush; empty if there was none.
+        /// The last error of a request; empty if there was none.
         volatile String lastError = "";
 
         /// Guarded by this.
@@ -92,7 +92,8 @@ final class ClientHistory {
             long begin = now();
             try {
                 device.write((long) block * VolatileDisk.BLOCK_BYTES, bytes, fua ? WriteFlag.DURABLE : WriteFlag.NONE);
-            } catch (BlockException _) {
+            } catch (BlockException e) {
+                lastError = e.toString();
                 add(new Access(block, true, value, begin, RegisterHistory.NEVER), false);
                 return false;
             }

@@ -38,6 +38,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.concurrent.Callable;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.function.UnaryOperator;
 import java.util.zip.CRC32C;
 import org.jspecify.annotations.Nullable;
@@ -68,6 +69,7 @@ final class Cluster implements AutoCloseable {
 
     private final List<String> nodeNames;
     private final @Nullable EtcdProcess etcd;
+    private final Map<String, Integer> starts = new ConcurrentHashMap<>();
 
     Cluster(Path directory, Protocol protocol) throws IOException {
         this.directory = directory;
@@ -94,7 +96,7 @@ final class Cluster implements AutoCloseable {
             }
             attached.add(AttachedVolume.start(
                     List.copyOf(relays.values()),
-                    socket(host, "guest"),
+                    guestSocket(host),
                     null,
                     PairTls.NONE,
                     null,
@@ -112,11 +114,12 @@ final class Cluster implements AutoCloseable {
     void start(String host) throws Exception {
         // A node that starts writes its image back.
         disk(host).loseCache(_ -> false);
+        starts.merge(host, 1, Integer::sum);
         NodeOptions.Builder options = NodeOptions.builder(
                         "vm1", Disks.lone(disk(host).file(), "raw"))
                 .mode(Mode.SYNC)
                 .state(path(host + ".state"))
-                .export(socket(host, "guest"))
+                .export(guestSocket(host))
                 .listen(socket(host, "target"))
                 .monitor(socket(host, "monitor"))
                 .ioTimeout(TIMEOUT)
@@ -276,7 +279,7 @@ final class Cluster implements AutoCloseable {
     ///
     /// @return the error number of the reply
     int writeAndDisconnect(String host, byte value) throws IOException {
-        Path path = ((Address.Unix) socket(host, "guest")).path();
+        Path path = ((Address.Unix) guestSocket(host)).path();
         try (SocketChannel channel = SocketChannel.open(UnixDomainSocketAddress.of(path))) {
             var replies = new DataInputStream(Channels.newInputStream(channel));
             replies.skipNBytes(18);
@@ -303,11 +306,17 @@ final class Cluster implements AutoCloseable {
 
     /// Connects a client that does not reconnect.
     RemoteDevice connect(String host) throws BlockException {
-        return RemoteDevice.open(RemoteOptions.of(new NbdUri(socket(host, "guest"), "vm1")));
+        return RemoteDevice.open(RemoteOptions.of(new NbdUri(guestSocket(host), "vm1")));
     }
 
     private Path path(String name) {
         return directory.resolve(name);
+    }
+
+    /// Each run of a node has another socket. A node would otherwise recognise a deposed client's process, which is
+    /// that of all clients here, and fence the new ones too.
+    private Address guestSocket(String host) {
+        return socket(host, "guest" + starts.getOrDefault(host, 0));
     }
 
     private Address socket(String host, String name) {

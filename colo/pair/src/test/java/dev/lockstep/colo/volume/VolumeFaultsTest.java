@@ -359,7 +359,7 @@ class VolumeFaultsTest {
         }
         Connection owner = history.record(host, cluster.connect(host));
         writers.add(owner);
-        assertTrue(owner.write(0, false), log::toString);
+        assertTrue(owner.write(0, false), () -> owner.lastError + " after " + log);
         return owner;
     }
 
