@@ -26,13 +26,13 @@ import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
-import java.util.Arrays;
 import java.util.List;
 import java.util.Set;
 import java.util.TreeSet;
 import java.util.concurrent.ConcurrentSkipListSet;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.Future;
+import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.EnumSource;
@@ -101,6 +101,12 @@ class ClosingTest extends TlsServing {
         }
     }
 
+    /// The server's stop would otherwise wait for ever after a failed test.
+    @AfterEach
+    void releaseDevice() {
+        device.released.countDown();
+    }
+
     private void serve(Address where, ServerOptions options) throws IOException {
         server.close();
         server = NbdServer.start(Exports.of(new Export("disk", new Gate(device))), options);
@@ -152,8 +158,8 @@ class ClosingTest extends TlsServing {
         try (RawClient client = connect(Transport.UNIX)) {
             client.write(1, 0, new byte[BLOCK]);
             await().until(() -> device.begun.size() == 1);
-            Thread closing = Thread.ofPlatform().start(server::close);
-            await().until(() -> Arrays.toString(closing.getStackTrace()).contains("awaitEnd"));
+            Future<?> _ = threads.submit(server::close);
+            await().until(() -> server.addresses().isEmpty());
             device.released.countDown();
             assertEquals(new RawClient.Simple(0, 1), client.simpleReplyOrEnd());
             assertNull(client.simpleReplyOrEnd());
