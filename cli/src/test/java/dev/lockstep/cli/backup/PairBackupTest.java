@@ -9,6 +9,7 @@ import dev.lockstep.block.Slow;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.SecondaryOptions.Buffers;
 import dev.lockstep.colo.machine.FailoverTo;
+import dev.lockstep.colo.machine.Mode;
 import dev.lockstep.colo.machine.OnFullBuffers;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.State;
@@ -116,6 +117,7 @@ class PairBackupTest {
         nodes.put(
                 host,
                 ReplicaNode.start(NodeOptions.builder("vm1", new Disks(disks))
+                        .mode(Mode.COLO)
                         .buffers(new Buffers.Durable(directory.resolve(host + ".buffers")))
                         .bufferLimit(1 << 30)
                         .listen(socket(host + ".target"))

@@ -450,7 +450,7 @@ class SourceTest {
             backups.run(disks.address, disks.uri("n"));
             assertEquals("incremental", backups.run(disks.address, disks.uri("n")));
         }
-        backups.assertReported("after a restart of the server will be full: only an image");
+        backups.assertReported("after a restart of the server will be full: only a writable quorum");
         assertEquals(List.of(1, 2), backups.assertRestorable());
     }
 }
