@@ -57,6 +57,14 @@ class MemberSimulationTest {
         assertTrue(PAIR_HISTORIES < 25_000 || missed.isEmpty(), "never reached: " + missed);
     }
 
+    /// In this history, the arbiter has stored the first record after the conversion was given up.
+    @Test
+    void a_primary_that_finds_a_membership_record_during_a_resync_is_demoted() {
+        MemberWorld world = new MemberWorld(20275953, Mutation.NONE, null);
+        runHistory(world);
+        assertTrue(world.reached.contains(MemberProbe.PAIR_CONVERTED));
+    }
+
     private static EnumSet<MemberProbe> corruptionProbes() {
         return EnumSet.range(MemberProbe.DAMAGE_REPAIRED_BY_A_READ, MemberProbe.BLOCK_MARKED_AS_LOST);
     }

@@ -191,7 +191,11 @@ final class Conversion {
                 && record.version() == 1
                 && t.node.name.equals(Optional.of(record.primary()));
         if (t.node.role == Role.PRIMARY && !continues) {
-            Demotion.demote(t, RoleChange.FAILOVER, "the volume has got a membership record");
+            String reason = "the volume has got a membership record";
+            if (t.node.state == State.SYNCING) {
+                t.degradeTo(State.DEGRADED, reason);
+            }
+            Demotion.demote(t, RoleChange.FAILOVER, reason);
         }
         MemberTransition member = new MemberTransition(t);
         member.adoptFirst(record);
