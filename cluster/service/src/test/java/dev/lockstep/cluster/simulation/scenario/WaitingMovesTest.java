@@ -361,7 +361,10 @@ class WaitingMovesTest {
                 var _ = client.create(name, 16 << 20, 2);
                 try (BlockDevice disk =
                         cluster.site().host("alpha").network().open(RemoteOptions.of(new NbdUri(Site.EXPORT, name)))) {
-                    VolumeSite.write(disk, 1);
+                    // A simulated resync takes about 10 ms for each block.
+                    for (int block = 1; block <= 250; block++) {
+                        VolumeSite.write(disk, block);
+                    }
                 }
             }
             cluster.join("charlie");
