@@ -137,9 +137,14 @@ public final class Hub implements AutoCloseable {
         }
     }
 
+    /// Closes the machines, including one that an agent's connection is opening. The caller limits the wait.
     private void closeMachines() throws IOException {
-        // The caller limits the wait.
-        new Shutdown(machines, Thread.ofVirtual().factory()).await(Shutdown.TIMEOUT, Map::of, () -> true);
+        adding.lock();
+        try {
+            new Shutdown(machines, Thread.ofVirtual().factory()).await(Shutdown.TIMEOUT, Map::of, () -> true);
+        } finally {
+            adding.unlock();
+        }
     }
 
     /// Lists the disks of the machines that run on the hub.
@@ -164,6 +169,9 @@ public final class Hub implements AutoCloseable {
             ProtectedMachine known = machines.get(name);
             if (known != null) {
                 return known;
+            }
+            if (ending.getCount() == 0) {
+                throw new IOException("the hub is stopping");
             }
             ProtectedMachine fresh = ProtectedMachine.open(
                     name,

@@ -124,6 +124,15 @@ class HubTest {
         return Instant.now().truncatedTo(ChronoUnit.SECONDS).minusSeconds(ago);
     }
 
+    /// The connection of an agent can outlast the listener.
+    @Test
+    void a_closed_hub_opens_no_machine() throws IOException {
+        hub.close();
+
+        assertThrows(IOException.class, () -> hub.machine("late"));
+        assertFalse(Files.exists(directory.resolve("replicas/late")));
+    }
+
     @Test
     void the_point_before_a_blank_disk_of_a_released_agent_is_kept() throws Exception {
         UUID generation;
