@@ -26,6 +26,7 @@ import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.List;
 import java.util.Set;
 import java.util.TreeSet;
@@ -158,8 +159,9 @@ class ClosingTest extends TlsServing {
         try (RawClient client = connect(Transport.UNIX)) {
             client.write(1, 0, new byte[BLOCK]);
             await().until(() -> device.begun.size() == 1);
-            Future<?> _ = threads.submit(server::close);
-            await().until(() -> server.addresses().isEmpty());
+            // The listeners close first, so only the wait shows that the connection has been asked to finish.
+            Thread closing = Thread.ofPlatform().start(server::finishConnections);
+            await().until(() -> Arrays.toString(closing.getStackTrace()).contains("awaitEnd"));
             device.released.countDown();
             assertEquals(new RawClient.Simple(0, 1), client.simpleReplyOrEnd());
             assertNull(client.simpleReplyOrEnd());
