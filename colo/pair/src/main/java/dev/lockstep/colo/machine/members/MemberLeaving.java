@@ -38,10 +38,16 @@ final class MemberLeaving {
     }
 
     private static String noSuccessor(MemberTransition t, Optional<String> to) {
-        return "cannot switch over: "
-                + to.map(name -> name + (t.node.members.containsKey(name) ? " is not in sync" : " is not a member"))
-                        .orElse("no other member is in sync")
-                + "; see `lockstep colo status`";
+        return "cannot switch over: %s; see `lockstep colo status`"
+                .formatted(to.map(name -> name + " " + obstacle(t, name)).orElse("no other member is in sync"));
+    }
+
+    private static String obstacle(MemberTransition t, String name) {
+        MemberPeer member = t.node.members.get(name);
+        if (member == null) {
+            return "is not a member";
+        }
+        return member.isAwaited(t.nanos) ? "is restarting" : "is not in sync";
     }
 
     /// Ends an operation that the held writes prevent. They are never acknowledged, so a node that stops has every
