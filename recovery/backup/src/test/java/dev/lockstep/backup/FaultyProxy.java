@@ -31,6 +31,7 @@ final class FaultyProxy implements AutoCloseable {
         String reply(String head, Forward forward) throws IOException;
     }
 
+    private static final Pattern LENGTH = Pattern.compile("Content-Length: ([0-9]+)");
     private static final String EXPECT = "Expect: 100-continue\r\n";
 
     volatile Rule rule = (_, forward) -> forward.send();
@@ -90,16 +91,13 @@ final class FaultyProxy implements AutoCloseable {
     private void serve(Socket client) {
         try (client) {
             InputStream in = new BufferedInputStream(client.getInputStream());
-            StringBuilder head = new StringBuilder();
-            for (int next; head.indexOf("\r\n\r\n") < 0 && (next = in.read()) >= 0; ) {
-                head.append((char) next);
-            }
+            StringBuilder head = readHead(in);
             int expect = head.indexOf(EXPECT);
             if (expect >= 0) {
                 head.delete(expect, expect + EXPECT.length());
                 client.getOutputStream().write("HTTP/1.1 100 Continue\r\n\r\n".getBytes(StandardCharsets.ISO_8859_1));
             }
-            Matcher length = Pattern.compile("Content-Length: ([0-9]+)").matcher(head);
+            Matcher length = LENGTH.matcher(head);
             byte[] body = in.readNBytes(length.find() ? Integer.parseInt(length.group(1)) : 0);
             String reply = rule.reply(head.toString(), () -> {
                 try (Socket server = sockets.createSocket("127.0.0.1", serverPort)) {
@@ -109,13 +107,32 @@ final class FaultyProxy implements AutoCloseable {
                                     .replace("keep-alive", "close")
                                     .getBytes(StandardCharsets.ISO_8859_1));
                     server.getOutputStream().write(body);
-                    return new String(server.getInputStream().readAllBytes(), StandardCharsets.ISO_8859_1);
+                    return readReply(new BufferedInputStream(server.getInputStream()), head.indexOf("HEAD ") == 0);
                 }
             });
             client.getOutputStream().write(reply.getBytes(StandardCharsets.ISO_8859_1));
         } catch (IOException _) {
             // The client repeats the request.
         }
+    }
+
+    private static StringBuilder readHead(InputStream in) throws IOException {
+        StringBuilder head = new StringBuilder();
+        for (int next; head.indexOf("\r\n\r\n") < 0 && (next = in.read()) >= 0; ) {
+            head.append((char) next);
+        }
+        return head;
+    }
+
+    /// Reads a reply by its length if it has one, because SeaweedFS does not always close the connection after it.
+    private static String readReply(InputStream in, boolean isOnlyHead) throws IOException {
+        String head = readHead(in).toString();
+        if (isOnlyHead || head.startsWith("HTTP/1.1 204")) {
+            return head;
+        }
+        Matcher length = LENGTH.matcher(head);
+        byte[] body = length.find() ? in.readNBytes(Integer.parseInt(length.group(1))) : in.readAllBytes();
+        return head + new String(body, StandardCharsets.ISO_8859_1);
     }
 
     @Override
