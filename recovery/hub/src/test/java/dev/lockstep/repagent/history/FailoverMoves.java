@@ -136,7 +136,7 @@ final class FailoverMoves extends Moves {
         }
     }
 
-    private void recoverAt(Machine machine, String point) throws IOException {
+    void recoverAt(Machine machine, String point) throws IOException {
         Contents expected = machine.points.read(point);
         if (expected == null || !expected.unreadable().isEmpty()) {
             return;
@@ -202,19 +202,22 @@ final class FailoverMoves extends Moves {
         operator.followAdviceUntil(machine, "does not fail back", () -> operator.isProtected(machine));
         Contents.of(target.disks)
                 .requireEqual(before.overwrittenBy(machine.contents()), Invariant.DATA, "the failback's target");
-        if (target == deposed && !machine.mayNeedConsent) {
-            checkOverwrittenDataIsKept(machine, before);
-        }
+        // The agent is already creating points, which also have the disks and the growth that the failover lacked.
+        Set<String> returned = Set.copyOf(machine.recovered.keySet());
         machine.recovered.clear();
         machine.recordState();
+        if (target == deposed && !machine.mayNeedConsent) {
+            checkOverwrittenDataIsKept(machine, before, returned);
+        }
         operator.protect(machine);
     }
 
     /// A recovery point must have what the failback has overwritten, unless space has become short.
-    private void checkOverwrittenDataIsKept(Machine machine, Contents overwritten) throws IOException {
+    private void checkOverwrittenDataIsKept(Machine machine, Contents overwritten, Set<String> volumes)
+            throws IOException {
         for (String point : machine.points.list().reversed()) {
             Contents found = machine.points.read(point);
-            if (found != null && machine.recovered.keySet().stream().allMatch(it -> found.agrees(overwritten, it))) {
+            if (found != null && volumes.stream().allMatch(it -> found.agrees(overwritten, it))) {
                 return;
             }
         }

@@ -1,6 +1,7 @@
 package dev.lockstep.repagent.history;
 
 import static org.junit.jupiter.api.Assertions.assertAll;
+import static org.junit.jupiter.api.Assertions.assertSame;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -9,8 +10,10 @@ import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.graph.Gate;
 import dev.lockstep.repagent.site.DirectoryCopy;
 import dev.lockstep.repagent.site.HubSite;
+import dev.lockstep.repagent.site.SourceHost;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.file.Files;
@@ -25,6 +28,8 @@ import java.util.stream.LongStream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
 
 /// Runs [HubHistory]s. `-Dlockstep.hubHistories=N` sets their number, and `-Dlockstep.seed=N` the first one's seed. To
 /// repeat a failed history, also pass its number of moves as `-Dlockstep.hubMoves=N`.
@@ -82,6 +87,33 @@ class HubHistoryTest {
             machine.source.disks.get("V1").open().write(0, data, WriteFlag.DURABLE);
             machine.recordState();
         });
+    }
+
+    /// The source host then has a state that it has never had before: the recovered data beside the later part.
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    @Slow
+    void a_failback_from_an_older_point_leaves_a_later_disk_or_its_growth(boolean addsDisk) throws IOException {
+        try (HubSite site = new HubSite(directory)) {
+            HubHistory history = new HubHistory(0, site);
+            history.run(new Moves.Move("later part", true, Moves.Consent.FORBIDDEN, machine -> {
+                SourceHost source = machine.source;
+                String older = machine.points.list().getLast();
+                if (addsDisk) {
+                    source.protect(machine.addDisk());
+                } else {
+                    source.run(() -> new Gate(source.guest("V1")).resize(2 * Machine.DISK_BYTES));
+                    machine.recordState();
+                    machine.write("V1", Machine.DISK_BYTES, machine.bytes(Contents.BLOCK_BYTES));
+                }
+                history.operator.protect(machine);
+                source.kill();
+                history.failovers.recoverAt(machine, older);
+                history.random.setSeed(2);
+                history.failovers.failBack(machine);
+                assertSame(source, machine.source, "the seed must choose the old host");
+            }));
+        }
     }
 
     private void assertBreaks(Invariant invariant, Fault fault) throws IOException {
