@@ -119,9 +119,12 @@ final class FailoverMoves extends Moves {
                         Duration.ofMinutes(10),
                         () -> !site.status(machine.name).path("connected").asBoolean()),
                 "a lost agent is shown as connected");
+        // After a pause, the connection counts again until the writes and points that it has delivered are stored.
         site.await(() -> {
             operator.endPause(machine);
-            return site.state(machine.name).equals("behind");
+            JsonNode status = site.status(machine.name);
+            return status.path("state").asString().equals("behind")
+                    && !status.path("connected").asBoolean();
         });
         if (chance("to an older point")) {
             recoverAt(machine, machine.pick(machine.points.list()));

@@ -179,6 +179,23 @@ class SpaceShortageTest {
     }
 
     @Test
+    void a_failover_after_a_pause_has_the_writes_that_a_lost_agent_had_sent() throws IOException {
+        start(MIB / 2);
+        site.execute("hub-test", "busy");
+        writeUntilPaused();
+        busy.write("V1", 0, filled(100, 4096));
+        site.pass(Duration.ofSeconds(30));
+        busy.kill();
+        site.await(() -> !site.status("busy").path("connected").asBoolean());
+        assertError("the writes already received");
+
+        site.execute("hub-test", "busy", "end", true);
+        site.await(() -> !site.state("busy").equals("paused"));
+        site.execute("hub-recover", "busy");
+        assertArrayEquals(busy.contents("V1"), site.read("busy/V1"));
+    }
+
+    @Test
     void a_restore_keeps_its_point_on_a_full_drive() throws IOException {
         start(Long.MAX_VALUE);
         shrinkDrive();
