@@ -8,7 +8,6 @@ import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
-import java.util.function.Predicate;
 import org.jspecify.annotations.Nullable;
 import tools.jackson.databind.JsonNode;
 
@@ -41,27 +40,27 @@ final class PointAudit {
     }
 
     List<String> list() throws IOException {
-        return list(_ -> true);
+        return points().stream().map(PointAudit::name).toList();
     }
 
-    private List<String> list(Predicate<JsonNode> filter) throws IOException {
-        return site.execute("hub-points", machine.name)
-                .valueStream()
-                .filter(filter)
-                .map(point -> point.path(point.path("name").asString().isEmpty() ? "exactTime" : "name")
-                        .asString())
-                .toList();
+    private List<JsonNode> points() throws IOException {
+        return site.execute("hub-points", machine.name).valueStream().toList();
+    }
+
+    private static String name(JsonNode point) {
+        return point.path(point.path("name").asString().isEmpty() ? "exactTime" : "name").asString();
     }
 
     /// Reads the new points and some of the others, and checks that none has gone without a cause.
     void check(boolean readsAll) throws IOException {
-        List<String> listed = list();
+        List<JsonNode> points = points();
+        List<String> listed = points.stream().map(PointAudit::name).toList();
         Invariant.KEPT.require(!listed.isEmpty(), machine.name + " has no recovery point left");
         seen.keySet().removeIf(point -> thinnable.contains(point) && !listed.contains(point));
         List<String> gone =
                 seen.keySet().stream().filter(point -> !listed.contains(point)).toList();
         if (!gone.isEmpty()) {
-            checkDeletion(gone, listed);
+            checkDeletion(gone, listed, findExempt(points));
         }
         String sample = machine.pick(listed);
         for (String point : listed) {
@@ -87,20 +86,42 @@ final class PointAudit {
         }
     }
 
-    private void checkDeletion(List<String> gone, List<String> listed) throws IOException {
+    /// Returns the points that may outlast newer ones, each with the next point:
+    ///
+    /// - a kept point, and the last point of a removed volume;
+    /// - after one of those, a point whose journal file is damaged. Later points are deleted there by merging their
+    ///   files, and a damaged file cannot be merged.
+    private Set<String> findExempt(List<JsonNode> points) throws IOException {
+        String damage = site.execute("hub-verify-status", machine.name).toString();
+        Set<String> exempt = new HashSet<>();
+        for (int i = 0; i + 1 < points.size(); i++) {
+            JsonNode point = points.get(i);
+            JsonNode next = points.get(i + 1);
+            boolean isKept = point.path("kept").asBoolean();
+            boolean precedesRemoval = !volumes(next).containsAll(volumes(point));
+            String second = point.path("exactTime").asString().replaceFirst("\\.\\d+", "");
+            boolean isDamaged = damage.contains("up to " + second + " may have unreadable blocks");
+            if (isKept || precedesRemoval || (isDamaged && !exempt.isEmpty())) {
+                exempt.add(name(point));
+                exempt.add(name(next));
+            }
+        }
+        return exempt;
+    }
+
+    private static List<String> volumes(JsonNode point) {
+        return point.path("volumes").valueStream().map(JsonNode::asString).toList();
+    }
+
+    private void checkDeletion(List<String> gone, List<String> listed, Set<String> exempt) throws IOException {
         String loss = "%s has lost the points %s".formatted(machine.name, gone);
         Invariant.KEPT.require(isShortOfSpace, loss + ", and has caused no shortage");
-        // A kept point and the next one outlast newer ones.
-        List<String> kept = list(point -> point.path("kept").asBoolean()).stream()
-                .flatMap(point ->
-                        listed.stream().dropWhile(it -> !it.equals(point)).limit(2))
-                .toList();
         Invariant.KEPT.require(
                 seen.keySet().stream()
-                        .filter(point -> !kept.contains(point))
+                        .filter(point -> !exempt.contains(point))
                         .limit(gone.size())
                         .noneMatch(listed::contains),
-                loss + ", but has older ones");
+                loss + ", but has older ones among " + listed);
         Invariant.KEPT.require(
                 hasHubRestarted
                         || site.within(
@@ -117,13 +138,19 @@ final class PointAudit {
     @Nullable
     Contents read(String point) throws IOException {
         Contents found = Contents.read(site, machine, "@" + point);
-        if ((isShortOfSpace || thinnable.contains(point)) && !list().contains(point)) {
+        List<String> listed = list();
+        if ((isShortOfSpace || thinnable.contains(point)) && !listed.contains(point)) {
             return null;
         }
         String subject = machine.name + "@" + point;
+        boolean isNew = !seen.containsKey(point);
         Seen first = seen.computeIfAbsent(
                 point,
                 _ -> new Seen(machine.find(found, subject), found.volumes().keySet()));
+        // Points are read in any order, and `seen` must have them oldest first.
+        if (isNew) {
+            listed.stream().dropWhile(it -> !it.equals(point)).filter(seen::containsKey).forEach(it -> seen.put(it, seen.remove(it)));
+        }
         Invariant.POINT.require(
                 found.isPartOf(machine.state(first.state))
                         && first.volumes.equals(found.volumes().keySet()),
