@@ -29,7 +29,8 @@ public final class HeldFile implements Reopenable.Hold {
         return () -> {
             Map<String, HeldFile> all = new HashMap<>(HELD.orElse(Map.of()));
             all.put(name, this);
-            return ScopedValue.where(HELD, all).call(() -> isExclusive ? ExclusiveDevices.claimingOnOpen(opening::open) : opening.open());
+            return ScopedValue.where(HELD, all)
+                    .call(() -> isExclusive ? ExclusiveDevices.claimingOnOpen(opening::open) : opening.open());
         };
     }
 

@@ -96,7 +96,8 @@ class FilteredDiskMarksTest {
         name = "json:{'driver':'raw','offset':512,'file':{'driver':'file','filename':'%s'}}"
                 .replace('\'', '"')
                 .formatted(file);
-        String recorded = marks().text() + marks().settingLines(List.of()) + marks().modificationTimes(marks().text(), SIZES);
+        String recorded =
+                marks().text() + marks().settingLines(List.of()) + marks().modificationTimes(marks().text(), SIZES);
         Files.setLastModifiedTime(file, FileTime.fromMillis(1000));
 
         name = whole;

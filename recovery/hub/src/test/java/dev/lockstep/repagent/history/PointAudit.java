@@ -48,7 +48,8 @@ final class PointAudit {
     }
 
     private static String name(JsonNode point) {
-        return point.path(point.path("name").asString().isEmpty() ? "exactTime" : "name").asString();
+        return point.path(point.path("name").asString().isEmpty() ? "exactTime" : "name")
+                .asString();
     }
 
     /// Reads the new points and some of the others, and checks that none has gone without a cause.
@@ -149,7 +150,10 @@ final class PointAudit {
                 _ -> new Seen(machine.find(found, subject), found.volumes().keySet()));
         // Points are read in any order, and `seen` must have them oldest first.
         if (isNew) {
-            listed.stream().dropWhile(it -> !it.equals(point)).filter(seen::containsKey).forEach(it -> seen.put(it, seen.remove(it)));
+            listed.stream()
+                    .dropWhile(it -> !it.equals(point))
+                    .filter(seen::containsKey)
+                    .forEach(it -> seen.put(it, seen.remove(it)));
         }
         Invariant.POINT.require(
                 found.isPartOf(machine.state(first.state))

@@ -167,8 +167,10 @@ public abstract class Transition<S extends NodeState> {
         }
         // An added disk stays unproven across restarts, until a join or a promotion begins a new history.
         boolean isUnproven = node.role == Role.SECONDARY && node.content != DiskContent.OWN && !node.isDiskUnchanged();
-        boolean staysUnproven = isUnproven && node.knowsDisk() && wanted.identity().equals(record().identity());
-        DiskIdentity disk = node.damaged ? DiskIdentity.CHANGED : staysUnproven ? DiskIdentity.UNKNOWN : node.diskIdentity;
+        boolean staysUnproven =
+                isUnproven && node.knowsDisk() && wanted.identity().equals(record().identity());
+        DiskIdentity disk =
+                node.damaged ? DiskIdentity.CHANGED : staysUnproven ? DiskIdentity.UNKNOWN : node.diskIdentity;
         DurableRecord next = disk == DiskIdentity.CHANGED ? wanted.opened() : wanted;
         LossMarking.storing(node, next);
         node.record = Optional.of(next);
