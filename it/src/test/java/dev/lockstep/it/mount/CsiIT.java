@@ -485,10 +485,13 @@ class CsiIT {
     @Order(10)
     void a_killed_mount_server_is_reported_for_the_operator_too() {
         alpha.killMountServer();
-        String attention = cluster.status("alpha").path("attention").toString();
+        // The host gives no report while the server's last requests are unfinished, as during a switchover.
+        await().atMost(ProcessCluster.TIMEOUT)
+                .until(
+                        () -> cluster.status("alpha").path("attention").toString(),
+                        attention -> attention.contains("the mount server has stopped; unmount it"));
         alpha.startMountServer();
         alpha.run("lockstep volume unmount csi-lib; rmdir /run/lib");
-        assertTrue(attention.contains("the mount server has stopped; unmount it"), attention);
     }
 
     @Test
