@@ -102,7 +102,7 @@ class FileDeviceTest {
         Host.run("dd", "of=" + path, "oflag=nocache", "conv=notrunc,fdatasync", "count=0");
         try (FileDevice device = FileDevice.open(FileOptions.of(path))) {
             read(device, 0, MIB);
-            assertTrue(device.readNow(0, ByteBuffer.allocateDirect(4096)));
+            assertEquals(OnDisk.supportsNoWait(path), device.readNow(0, ByteBuffer.allocateDirect(4096)));
         }
     }
 
@@ -113,17 +113,18 @@ class FileDeviceTest {
         Host.run("sync", path.toString());
         try (FileDevice device = FileDevice.open(FileOptions.of(path))) {
             ByteBuffer target = ByteBuffer.allocateDirect(4096);
+            boolean hasNoWait = OnDisk.supportsNoWait(path);
             // The kernel may not evict every page on the first attempt.
             await().untilAsserted(() -> {
                 Host.run("dd", "if=" + path, "iflag=nocache", "count=0");
                 boolean _ = PageCache.pollMiss();
                 assertFalse(device.readNow(65536, target.clear()), "evicted");
-                assertTrue(PageCache.pollMiss());
+                assertEquals(hasNoWait, PageCache.pollMiss());
             });
             assertEquals(0, target.position());
             assertArrayEquals(Arrays.copyOfRange(bytes(MIB), 65536, 65536 + 4096), read(device, 65536, 4096));
-            assertTrue(device.readNow(65536, target), "now it is cached");
-            assertFalse(target.hasRemaining());
+            assertEquals(hasNoWait, device.readNow(65536, target), "now it is cached");
+            assertEquals(hasNoWait ? 4096 : 0, target.position());
         }
     }
 

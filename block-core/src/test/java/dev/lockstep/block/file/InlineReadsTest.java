@@ -44,6 +44,11 @@ class InlineReadsTest {
         assertFalse(device.readNow(0, ByteBuffer.allocateDirect(BLOCK)), "not known yet");
         byte[] found = new byte[2 * BLOCK];
         ByteBuffer unaligned = ByteBuffer.allocateDirect(found.length + 1).position(1);
+        if (!OnDisk.supportsNoWait(directory.resolve("disk.raw"))) {
+            handOver(1);
+            assertFalse(device.readNow(BLOCK, unaligned));
+            return;
+        }
         await().until(() -> {
             handOver(1);
             return device.readNow(BLOCK, unaligned);

@@ -32,11 +32,13 @@ class NativeAioTest {
 
     private final AtomicInteger taken = new AtomicInteger();
     private int fd = -1;
+    private boolean hasNoWait;
 
     @BeforeEach
     void open() throws BlockException {
         Path path = directory.resolve("disk.raw");
         FileOpener.create(path, CALLERS * BLOCK);
+        hasNoWait = OnDisk.supportsNoWait(path);
         fd = Posix.open(path.toString(), Posix.O_RDWR | Posix.O_DIRECT | Posix.O_CLOEXEC, 0);
         ByteBuffer zeroes = block();
         for (int index = 0; index < CALLERS; index++) {
@@ -59,7 +61,7 @@ class NativeAioTest {
             transfer(Operation.READ, bytes, (long) index * BLOCK);
             assertEquals(index + 1, bytes.getInt(0));
         });
-        assertTrue(taken.get() > CALLERS, "only " + taken + " were taken");
+        assertEquals(hasNoWait, taken.get() > CALLERS, taken + " were taken");
     }
 
     /// A dirty page would collide with a direct write to its other sectors.
@@ -107,7 +109,7 @@ class NativeAioTest {
             assertTrue(aio.transfer(Operation.READ, -1, address, BLOCK, 0) < 0);
             assertTrue(aio.transfer(Operation.READ, fd, address, BLOCK, 1) < 0);
             long end = CALLERS * BLOCK;
-            assertEquals(0, aio.transfer(Operation.READ, fd, address, BLOCK, end));
+            assertEquals(hasNoWait ? 0 : -1, aio.transfer(Operation.READ, fd, address, BLOCK, end));
         });
     }
 

@@ -1,5 +1,7 @@
 package dev.lockstep.block.file;
 
+import static org.junit.jupiter.api.Assertions.assertEquals;
+
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -11,6 +13,15 @@ import org.junit.jupiter.api.io.TempDirFactory;
 final class OnDisk implements TempDirFactory {
     /// The build output directory.
     static final Path PARENT = Path.of("target").toAbsolutePath();
+
+    /// Returns whether a file's file system accepts `RWF_NOWAIT`. A container's overlayfs does not, so the event loop
+    /// must decline every read there.
+    static boolean supportsNoWait(Path file) {
+        int fd = Posix.open(file.toString(), Posix.O_RDWR | Posix.O_CLOEXEC, 0);
+        long result = Posix.probeNoWait(fd);
+        assertEquals(0, Posix.close(fd));
+        return result >= 0 || Errno.EAGAIN.is(result);
+    }
 
     @Override
     public Path createTempDirectory(AnnotatedElementContext element, ExtensionContext context) throws IOException {
