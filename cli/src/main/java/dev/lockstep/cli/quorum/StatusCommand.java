@@ -64,17 +64,23 @@ final class StatusCommand implements Callable<Integer> {
         if (!files.isEmpty()) {
             return print(await(() -> queryAll(files)));
         }
-        if (wait) {
-            arguments.awaitServer(name, "lockstep quorum status");
-        }
-        try (QuorumSession session = arguments.open(name, true, null)) {
-            return print(await(session::quorums));
+        try {
+            return print(queryOne());
         } catch (IOException e) {
             ServerConfig config = arguments.config();
             if (config == null || !config.isOfQuorum()) {
                 throw e;
             }
             return print(Json.array().add(unavailable(config.file(), e)));
+        }
+    }
+
+    private ArrayNode queryOne() throws IOException, InterruptedException {
+        if (wait) {
+            arguments.awaitServer(name, "lockstep quorum status");
+        }
+        try (QuorumSession session = arguments.open(name, true, null)) {
+            return await(session::quorums);
         }
     }
 
