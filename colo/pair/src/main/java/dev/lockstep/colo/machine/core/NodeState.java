@@ -433,6 +433,11 @@ public abstract class NodeState implements ReplicaState, Cloneable {
         return knowsDisk();
     }
 
+    /// Whether this is a secondary that has an unproven disk beside those of its record.
+    boolean followsWithAddedDisk() {
+        return role == Role.SECONDARY && content != DiskContent.OWN && knowsDisk() && !isDiskUnchanged();
+    }
+
     /// Whether a secondary's disk stays usable during its resync.
     protected boolean isReconciling() {
         return false;

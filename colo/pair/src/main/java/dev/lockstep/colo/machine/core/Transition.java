@@ -1,7 +1,6 @@
 package dev.lockstep.colo.machine.core;
 
 import dev.lockstep.colo.machine.Action;
-import dev.lockstep.colo.machine.DiskContent;
 import dev.lockstep.colo.machine.DiskIdentity;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Event;
@@ -165,12 +164,7 @@ public abstract class Transition<S extends NodeState> {
         if (node.damaged) {
             node.lastSynced = Optional.empty();
         }
-        // An added disk stays unproven across restarts, until a join or a promotion begins a new history.
-        boolean isUnproven = node.role == Role.SECONDARY && node.content != DiskContent.OWN && !node.isDiskUnchanged();
-        boolean staysUnproven =
-                isUnproven && node.knowsDisk() && wanted.identity().equals(record().identity());
-        DiskIdentity disk =
-                node.damaged ? DiskIdentity.CHANGED : staysUnproven ? DiskIdentity.UNKNOWN : node.diskIdentity;
+        DiskIdentity disk = diskIdentityFor(wanted);
         DurableRecord next = disk == DiskIdentity.CHANGED ? wanted.opened() : wanted;
         LossMarking.storing(node, next);
         node.record = Optional.of(next);
@@ -179,6 +173,17 @@ public abstract class Transition<S extends NodeState> {
 
         VolumeOwnership.storing(node, ticket);
         return ticket;
+    }
+
+    /// Returns whether a record describes the present disks. An added disk stays unproven across restarts, until a join
+    /// or a promotion begins a new history.
+    private DiskIdentity diskIdentityFor(DurableRecord wanted) {
+        if (node.damaged) {
+            return DiskIdentity.CHANGED;
+        }
+        return node.followsWithAddedDisk() && wanted.identity().equals(record().identity())
+                ? DiskIdentity.UNKNOWN
+                : node.diskIdentity;
     }
 
     /// Changes the state as part of normal operation.
