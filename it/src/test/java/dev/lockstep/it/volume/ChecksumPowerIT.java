@@ -56,8 +56,6 @@ import org.junit.jupiter.api.io.TempDir;
 /// The hosts must report exactly those blocks: a write that has lost its checksum is not damage.
 ///
 /// `-Dlockstep.powerCuts=N` sets the number of cuts, of which each host's counts as one.
-///
-/// `-Dlockstep.powerCuts=N` sets how often a host loses power.
 @NeedsRoot
 class ChecksumPowerIT {
     private static final int CUTS = Integer.getInteger("lockstep.powerCuts", Rounds.isSoak() ? 100 : 4);
