@@ -65,7 +65,7 @@ public final class Site {
     private final SimulatedEtcd etcd;
     private final SimulatedKeys keys;
     private final SimulatedFiles files;
-    private final NodeFabric nodes = new NodeFabric(topology);
+    private final NodeFabric nodes;
     private final Hypervisors hypervisors;
     private final Map<String, SimulatedHost> hosts = new TreeMap<>();
     private final Set<String> witnesses = new HashSet<>();
@@ -80,6 +80,7 @@ public final class Site {
         etcd = new SimulatedEtcd(
                 topology, runsEtcd ? NAMES.subList(0, hostCount < 3 ? 1 : 3) : List.of(SimulatedEtcd.EXTERNAL));
         keys = new SimulatedKeys(etcd, directory.resolve("keys"), NAMES.subList(0, hostCount));
+        nodes = new NodeFabric(topology, keys::accepts);
         files = SimulatedFiles.install();
         hypervisors = new Hypervisors(topology, nodes::open, (from, address) -> {
             SimulatedHost to = host(Topology.machineAt(((Address.Tcp) address).host()));

@@ -28,6 +28,7 @@ import java.util.Map;
 import java.util.Objects;
 import java.util.Set;
 import java.util.TreeMap;
+import java.util.function.BiPredicate;
 import java.util.function.BooleanSupplier;
 import org.jspecify.annotations.Nullable;
 
@@ -43,6 +44,7 @@ public final class NodeFabric {
     public record Copy(String host, boolean consistent, List<String> snapshots) {}
 
     private final Topology topology;
+    private final BiPredicate<String, String> acceptsKey;
     private final Simulator simulator = Simulator.current();
     private final Notifier changes = new Notifier();
 
@@ -55,8 +57,10 @@ public final class NodeFabric {
 
     private final Set<String> hangingStarts = new HashSet<>();
 
-    public NodeFabric(Topology topology) {
+    /// @param acceptsKey whether the first of two hosts accepts the key of the second
+    public NodeFabric(Topology topology, BiPredicate<String, String> acceptsKey) {
         this.topology = topology;
+        this.acceptsKey = acceptsKey;
         topology.onChange(() -> {
             replicas.stream().filter(it -> !connects(it.machine, it.machine)).forEach(it -> it.image.loseUnflushed());
             signal();
@@ -157,8 +161,9 @@ public final class NodeFabric {
         return full.contains(machine) || full.contains(drive);
     }
 
+    /// The nodes use the cluster's key too, so a host that has missed a rotation is cut off.
     boolean connects(String one, String other) {
-        return topology.connects(one, other);
+        return topology.connects(one, other) && (acceptsKey.test(one, other) || acceptsKey.test(other, one));
     }
 
     @Nullable

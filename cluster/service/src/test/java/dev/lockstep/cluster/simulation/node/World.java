@@ -48,7 +48,7 @@ final class World {
 
     final Topology topology = new Topology();
     final SimulatedEtcd etcd = new SimulatedEtcd(topology, List.of(SimulatedEtcd.EXTERNAL));
-    final NodeFabric fabric = new NodeFabric(topology);
+    final NodeFabric fabric = new NodeFabric(topology, (_, _) -> true);
 
     /// The layers of the replicas that start from now on, by host.
     final Map<String, ImageLayer> layers = new TreeMap<>();
