@@ -48,8 +48,6 @@ import tools.jackson.databind.JsonNode;
 ///
 /// Each fault runs in one [Layout], and in the soak in all. `-Dlockstep.faults=A,B` selects faults, and
 /// `-Dlockstep.layouts=A,B` layouts.
-///
-/// `-Dlockstep.faults=A,B` and `-Dlockstep.layouts=A,B` select the drive faults and the layouts.
 @SuppressWarnings("NullAway.Init")
 @NeedsRoot
 class PairDrivesIT {
@@ -61,7 +59,8 @@ class PairDrivesIT {
     private static final String ONE_CARRIER = "LOCKSTEP_JAVA_OPTS=-Djdk.virtualThreadScheduler.parallelism=1 "
             + System.getenv().getOrDefault("LOCKSTEP_JAVA_OPTS", "");
 
-    /// Leaves the write-intent bitmap to the kernel's write-back, once the file `$LATE` exists.
+    /// Leaves the write-intent bitmap to the kernel's write-back, once the file `$LATE` exists. It does the same to the
+    /// checksums' bitmap, because a node also resynchronises the regions that are marked there.
     private static final String LATE_BITMAP = """
         #define _GNU_SOURCE
         #include <stdio.h>
@@ -72,7 +71,8 @@ class PairDrivesIT {
         int fdatasync(int fd) {
             char link[32], name[4096] = "";
             sprintf(link, "/proc/self/fd/%d", fd);
-            if (readlink(link, name, sizeof name - 1) > 0 && strstr(name, ".regions") && !access(getenv("LATE"), F_OK))
+            if (readlink(link, name, sizeof name - 1) > 0 && (strstr(name, ".regions") || strstr(name, ".dirty"))
+                    && !access(getenv("LATE"), F_OK))
                 return 0;
             return syscall(SYS_fdatasync, fd);
         }
