@@ -5,9 +5,9 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockDeviceContract;
-import dev.lockstep.block.BlockException;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.file.Iocb.Operation;
+import java.io.IOException;
 import java.lang.foreign.MemorySegment;
 import java.nio.ByteBuffer;
 import java.nio.file.Path;
@@ -35,7 +35,7 @@ class NativeAioTest {
     private boolean hasNoWait;
 
     @BeforeEach
-    void open() throws BlockException {
+    void open() throws IOException {
         Path path = directory.resolve("disk.raw");
         FileOpener.create(path, CALLERS * BLOCK);
         hasNoWait = OnDisk.supportsNoWait(path);

@@ -1,6 +1,7 @@
 package dev.lockstep.block.file;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.io.IOException;
 import java.nio.file.Files;
@@ -16,11 +17,14 @@ final class OnDisk implements TempDirFactory {
 
     /// Returns whether a file's file system accepts `RWF_NOWAIT`. A container's overlayfs does not, so the event loop
     /// must decline every read there.
-    static boolean supportsNoWait(Path file) {
+    static boolean supportsNoWait(Path file) throws IOException {
         int fd = Posix.open(file.toString(), Posix.O_RDWR | Posix.O_CLOEXEC, 0);
         long result = Posix.probeNoWait(fd);
         assertEquals(0, Posix.close(fd));
-        return result >= 0 || Errno.EAGAIN.is(result);
+        boolean isSupported = result >= 0 || Errno.EAGAIN.is(result);
+        String type = Files.getFileStore(file).type();
+        assertTrue(isSupported || !type.matches("ext4|xfs"), "the probe has failed on " + type);
+        return isSupported;
     }
 
     @Override
