@@ -7,6 +7,7 @@ import dev.lockstep.cluster.catalog.ReplicaDrive;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.cluster.host.DriveCalls;
+import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.simulation.SimulatedHost;
 import dev.lockstep.cluster.simulation.SimulatedPool;
 import dev.lockstep.cluster.simulation.SimulatedPool.Condition;
@@ -103,11 +104,19 @@ record DriveMoves(Operator operator, Faults faults) {
         DriveRecord target = operator.any(DriveRecord.of(catalog, host).stream()
                 .filter(it -> !before.equals(Optional.of(it)))
                 .toList());
-        var _ = operator.call(
+        VolumeStatus reply = operator.call(
                 VolumeCalls.MOVE,
                 new VolumeCalls.Move(volume.name(), host, host, operator.oneIn(2) ? null : target.id()));
+        Catalog after = operator.ledger().refresh().catalog();
+        // The reply waits for silent hosts. The cluster may meanwhile replace the replica, which ends its request.
+        boolean isReplacedSince =
+                reply.members().stream().anyMatch(it -> it.host().equals(host) && it.changingDrive())
+                        && !after.volume(volume.name(), volume.id())
+                                .orElseThrow()
+                                .hosts()
+                                .contains(host);
         Invariant.EFFECT.require(
-                changesDrive(operator.ledger().refresh().catalog(), host, volume, before),
+                changesDrive(after, host, volume, before) || isReplacedSince,
                 "%s stays on %s after its move",
                 volume.name(),
                 before);
