@@ -69,6 +69,11 @@ public final class Actor implements MachineRunner, AutoCloseable {
             return false;
         }
 
+        /// Whether the connection of a client has broken since the last call.
+        default boolean takeCutOff() {
+            return false;
+        }
+
         /// Runs a command on the monitor of a member, or of a pair's peer.
         default JsonNode callPeer(String member, LinkProtocol.Call call) throws IOException, InterruptedException {
             throw new IOException("there is no peer");
@@ -370,7 +375,7 @@ public final class Actor implements MachineRunner, AutoCloseable {
     private void handle(Event event) {
         boolean present = executor.hasClients();
         if (present != node.hasClients()) {
-            step(new Event.Clients(present));
+            step(new Event.Clients(present, !present && executor.takeCutOff()));
         }
         step(event);
     }

@@ -132,7 +132,9 @@ public sealed interface Event {
     record GuestWrote() implements Event {}
 
     /// The first client has connected, or the last one has gone.
-    record Clients(boolean present) implements Event {}
+    ///
+    /// @param wereCutOff whether the last one has gone, and one of them did not close the disk
+    record Clients(boolean present, boolean wereCutOff) implements Event {}
 
     /// Where a failure came from.
     enum FailureSource {

@@ -299,6 +299,11 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
     }
 
     @Override
+    public boolean takeCutOff() {
+        return exports.clients().takeCutOff();
+    }
+
+    @Override
     public void installed(ReplicaState node) {
         checksums.installed(node);
         blockExchange().installed(node);

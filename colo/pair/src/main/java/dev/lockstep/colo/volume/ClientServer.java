@@ -15,6 +15,7 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
@@ -47,6 +48,9 @@ public final class ClientServer implements Exports {
 
     /// What ends each connection, and the export that it was given.
     private final Map<Runnable, Export> connections = new ConcurrentHashMap<>();
+
+    /// Set before the connection leaves [#connections], so that whoever sees the count drop also sees this.
+    private final AtomicBoolean wasCutOff = new AtomicBoolean();
 
     private final List<VhostUserServer> devices = new CopyOnWriteArrayList<>();
 
@@ -142,6 +146,11 @@ public final class ClientServer implements Exports {
         return connections.size();
     }
 
+    /// Whether a connection has ended without `NBD_CMD_DISC` since the last call.
+    public boolean takeCutOff() {
+        return wasCutOff.getAndSet(false);
+    }
+
     /// Closes all connections without waiting. Their requests go unanswered.
     public void disconnectAll() {
         connections.keySet().forEach(Runnable::run);
@@ -210,16 +219,22 @@ public final class ClientServer implements Exports {
         if (refusal.get().isPresent()) {
             disconnect.run();
         }
+        Runnable leave = () -> {
+            if (!origin.hasClosedCleanly().getAsBoolean()) {
+                wasCutOff.set(true);
+            }
+            connections.remove(disconnect);
+        };
         Sessions current = sessions;
         if (current == null) {
-            return new Connection(new Attachment(export.root(), () -> connections.remove(disconnect)), null);
+            return new Connection(new Attachment(export.root(), leave), null);
         }
         ClientLayer above = export.name().endsWith(ENCRYPTED) ? null : layer;
         VolumeClient client =
                 current.open(above == null ? export : ((Found) stored.resolve(export.name())).export(), origin);
         BlockDevice device = above == null ? client : above.over(export.name(), new Gate(client));
         Runnable detach = () -> {
-            connections.remove(disconnect);
+            leave.run();
             client.close();
         };
         return new Connection(new Attachment(ReadOnlyExports.gate(export, device), detach), client);

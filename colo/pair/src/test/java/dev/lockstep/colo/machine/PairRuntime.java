@@ -19,7 +19,7 @@ final class PairRuntime extends SimulatedRuntime<PairHost> {
     void step(PairHost host, Event event) {
         boolean present = host.guestAttached || world.clients.areActive();
         if (present != host.up().hasClients() && !(event instanceof Event.Clients)) {
-            step(host, new Event.Clients(present));
+            step(host, new Event.Clients(present, !present));
         }
         super.step(host, event);
     }

@@ -82,6 +82,37 @@ class FailoverDefaultsTest {
         assertEquals(2, read("b", 4096));
     }
 
+    @Test
+    void a_reader_that_has_closed_the_secondarys_disk_is_no_second_guest() throws Exception {
+        startColoPairWithWrite();
+        openOnSecondary().close();
+        awaitNoClientsOnSecondary();
+        assertEquals("latest", failOver());
+        assertEquals(1, read("b", 0));
+    }
+
+    @Test
+    void a_second_guest_that_has_only_read_keeps_its_checkpoint() throws Exception {
+        startColoPairWithWrite();
+        try (RemoteDevice guest = openOnSecondary()) {
+            assertEquals("checkpoint", failOver());
+            assertEquals(0, read(guest, 0));
+        }
+    }
+
+    @Test
+    void a_second_guest_whose_connection_has_broken_keeps_its_checkpoint_after_another_reader() throws Exception {
+        startColoPairWithWrite();
+        try (RemoteDevice guest = openOnSecondary()) {
+            guest.abort(new BlockException(BlockException.Kind.GONE, "reset"));
+        }
+        awaitNoClientsOnSecondary();
+        openOnSecondary().close();
+        awaitNoClientsOnSecondary();
+        assertEquals("checkpoint", failOver());
+        assertEquals(0, read("b", 0));
+    }
+
     @ParameterizedTest
     @ValueSource(booleans = {false, true})
     void overlapping_unflushed_writes_do_not_fail_a_client_that_outlives_the_primary(boolean zeroes) throws Exception {
@@ -200,6 +231,25 @@ class FailoverDefaultsTest {
         }
         node("a").failover(node("a").defaultFailoverTarget(), false);
         awaitPair();
+    }
+
+    /// Leaves a write of the primary that no checkpoint has.
+    private void startColoPairWithWrite() throws Exception {
+        options = it -> it.mode(Mode.COLO).buffers(new Buffers.Ram());
+        startPair();
+        node("a").checkpoint();
+        write("a", 1, 0);
+    }
+
+    /// Returns a client that the node has noticed.
+    private RemoteDevice openOnSecondary() throws BlockException {
+        RemoteDevice client = open("b");
+        await().atMost(TIMEOUT).until(node("b").snapshots()::hasClients);
+        return client;
+    }
+
+    private void awaitNoClientsOnSecondary() {
+        await().atMost(TIMEOUT).until(() -> !node("b").snapshots().hasClients());
     }
 
     private void start(String host) throws Exception {

@@ -222,7 +222,7 @@ final class SimulatedReplica implements MachineRunner {
             step(new Event.Clock());
         }
         if (volume.hasClients(node.role() == Role.PRIMARY) != node.hasClients()) {
-            step(new Event.Clients(!node.hasClients()));
+            step(new Event.Clients(!node.hasClients(), false));
         }
         step(event);
     }

@@ -62,8 +62,8 @@ public abstract class Transition<S extends NodeState> {
     }
 
     /// Notes that the first client has connected, or the last one has gone.
-    public void clientsChanged(boolean present) {
-        node.hasClients = present;
+    public void clientsChanged(Event.Clients clients) {
+        node.hasClients = clients.present();
     }
 
     /// Handles an event that the shared operations have not consumed.

@@ -94,8 +94,8 @@ public final class Machine {
         if (event instanceof Event.Stored stored) {
             t.node.stored(stored);
         }
-        if (event instanceof Event.Clients(boolean present)) {
-            t.clientsChanged(present);
+        if (event instanceof Event.Clients clients) {
+            t.clientsChanged(clients);
         } else if (event instanceof Event.Checked(DiskContent content)) {
             t.node.content = t.node.content == DiskContent.CHECKING ? content : t.node.content;
         } else if (event instanceof Event.ReturnPathTested test) {

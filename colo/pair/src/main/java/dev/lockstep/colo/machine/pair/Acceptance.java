@@ -15,6 +15,7 @@ import dev.lockstep.colo.machine.core.Requester;
 import dev.lockstep.colo.machine.core.SecondarySession;
 import dev.lockstep.colo.machine.pair.PairOperation.Accepting;
 import dev.lockstep.colo.machine.pair.PairOperation.Accepting.Stage;
+import dev.lockstep.colo.machine.pair.PairState.Guest;
 import java.util.Optional;
 
 /// Begins a session, on the secondary's side.
@@ -128,7 +129,7 @@ final class Acceptance {
     }
 
     private static void open(PairTransition t, Accepting operation) {
-        t.node.hadGuest = t.node.hasClients && !t.node.guestsBlocked;
+        t.node.guest = t.node.hasClients && !t.node.guestsBlocked ? Guest.CONNECTED : Guest.NONE;
         t.node.splitBrain = false;
         t.node.primaryHolds = false;
         SecondarySession.clearLoss(t);

@@ -49,8 +49,18 @@ public final class PairState extends NodeState {
     /// Secondary: whether a client of its export has written since the checkpoint. False on a primary.
     public boolean guestWrote;
 
-    /// Secondary: whether a guest has run on the active disk since the session began. False on a primary.
-    boolean hadGuest;
+    /// What is known of a guest that runs on the active disk.
+    enum Guest {
+        /// There is no client, and each one of this session has closed the disk.
+        NONE,
+        CONNECTED,
+
+        /// A connection of this session has broken, so its guest may still run, and reconnect.
+        CUT_OFF
+    }
+
+    /// Secondary: its guest. It is `NONE` on a primary.
+    Guest guest = Guest.NONE;
 
     /// Secondary: whether guests are refused until a manager takes a checkpoint, because the ones that
     /// would reconnect remember another disk. False on a primary.
@@ -140,7 +150,8 @@ public final class PairState extends NodeState {
         super.assertInvariants();
         if (role == Role.PRIMARY) {
             assert !hasPreSyncSnapshot : "a primary has a pre-sync snapshot";
-            assert !guestWrote && !hadGuest && !guestsBlocked : "a primary has the state of a secondary's guest";
+            assert !guestWrote && guest == Guest.NONE && !guestsBlocked
+                    : "a primary has the state of a secondary's guest";
             assert standby == Standby.NONE : "a primary has a standby guest";
         } else {
             assert peerBuffers.isEmpty() : "a secondary has its peer's buffer use";
@@ -390,7 +401,7 @@ public final class PairState extends NodeState {
         if (settings.supervised()) {
             return standby == Standby.READY ? FailoverTo.CHECKPOINT : FailoverTo.LATEST;
         }
-        return guestWrote || (hadGuest && runsGuestsAhead()) ? FailoverTo.CHECKPOINT : FailoverTo.LATEST;
+        return guestWrote || (guest != Guest.NONE && runsGuestsAhead()) ? FailoverTo.CHECKPOINT : FailoverTo.LATEST;
     }
 
     @Override

@@ -21,6 +21,7 @@ import dev.lockstep.colo.machine.core.PeerState;
 import dev.lockstep.colo.machine.core.Requester;
 import dev.lockstep.colo.machine.core.SecondarySession;
 import dev.lockstep.colo.machine.core.Transition;
+import dev.lockstep.colo.machine.pair.PairState.Guest;
 import java.util.Optional;
 
 /// A step of a pair's node. It passes each event to the class of one operation, or else to the side of its role.
@@ -75,9 +76,13 @@ public final class PairTransition extends Transition<PairState> {
     }
 
     @Override
-    public void clientsChanged(boolean present) {
-        super.clientsChanged(present);
-        node.hadGuest |= present && node.role == Role.SECONDARY;
+    public void clientsChanged(Event.Clients clients) {
+        super.clientsChanged(clients);
+        if (clients.present() && node.role == Role.SECONDARY && node.guest == Guest.NONE) {
+            node.guest = Guest.CONNECTED;
+        } else if (!clients.present() && node.guest == Guest.CONNECTED) {
+            node.guest = clients.wereCutOff() ? Guest.CUT_OFF : Guest.NONE;
+        }
     }
 
     @Override
@@ -197,7 +202,7 @@ public final class PairTransition extends Transition<PairState> {
         node.guestsBlocked = role == Role.SECONDARY;
         // The guest of a former primary may still be running.
         node.standby = role == Role.SECONDARY && settings.supervised() ? Standby.DISCARDED : Standby.NONE;
-        node.hadGuest = false;
+        node.guest = Guest.NONE;
         node.guestWrote = false;
         node.hasPreSyncSnapshot = false;
         node.endOutdateNotice();

@@ -19,6 +19,7 @@ import dev.lockstep.colo.machine.core.Operation;
 import dev.lockstep.colo.machine.core.Operation.Growing;
 import dev.lockstep.colo.machine.core.Requester;
 import dev.lockstep.colo.machine.core.SecondarySession;
+import dev.lockstep.colo.machine.pair.PairState.Guest;
 import java.util.Optional;
 
 /// The secondary's events: it serves one session at a time.
@@ -80,7 +81,7 @@ final class SecondarySide {
             StandbyGuest.discard(t, cause + " changes the disk under the standby guest");
         } else if (t.node.mode == Mode.COLO && t.node.hasClients && t.node.hasCheckpoint()) {
             t.node.guestsBlocked = true;
-            t.node.hadGuest = false;
+            t.node.guest = Guest.NONE;
             t.act(new Action.DisconnectClients(cause + " changes the disk under the secondary guest"));
         }
     }
