@@ -12,7 +12,7 @@ public record DriveRequest(String from, String to, Cause cause) {
     public static final String PREFIX = "drive-requests/";
 
     public enum Cause {
-        /// `volume move`. The cluster does not give such a request up.
+        /// `volume move`. The cluster does not give such a request up while the replica stays on its host.
         OPERATOR,
         FULL_DRIVE,
         REBALANCING

@@ -107,25 +107,27 @@ record DriveMoves(Operator operator, Faults faults) {
         VolumeStatus reply = operator.call(
                 VolumeCalls.MOVE,
                 new VolumeCalls.Move(volume.name(), host, host, operator.oneIn(2) ? null : target.id()));
-        Catalog after = operator.ledger().refresh().catalog();
-        // The reply waits for silent hosts. The cluster may meanwhile replace the replica, which ends its request.
-        boolean isReplacedSince =
-                reply.members().stream().anyMatch(it -> it.host().equals(host) && it.changingDrive())
-                        && !after.volume(volume.name(), volume.id())
-                                .orElseThrow()
-                                .hosts()
-                                .contains(host);
         Invariant.EFFECT.require(
-                changesDrive(after, host, volume, before) || isReplacedSince,
+                changesDrive(operator.ledger().refresh().catalog(), host, volume, before, reply),
                 "%s stays on %s after its move",
                 volume.name(),
                 before);
     }
 
     /// Whether a replica has left a drive, or is requested to.
-    static boolean changesDrive(Catalog catalog, String host, VolumeRecord volume, Optional<DriveRecord> before) {
+    ///
+    /// @param reply that of the move. It waits for silent hosts, and the cluster may meanwhile replace the replica,
+    ///     which ends its request.
+    static boolean changesDrive(
+            Catalog catalog, String host, VolumeRecord volume, Optional<DriveRecord> before, VolumeStatus reply) {
+        boolean wasRequested = reply.members().stream().anyMatch(it -> it.host().equals(host) && it.changingDrive());
+        boolean isReplaced = !catalog.volume(volume.name(), volume.id())
+                .orElseThrow()
+                .hosts()
+                .contains(host);
         return !ReplicaDrive.of(catalog, host, volume).equals(before)
-                || catalog.get(DriveRequest.key(host, volume)).isPresent();
+                || catalog.get(DriveRequest.key(host, volume)).isPresent()
+                || (wasRequested && isReplaced);
     }
 
     /// Other files leave so little that the drive takes no new replica, while writes to its replicas still succeed.

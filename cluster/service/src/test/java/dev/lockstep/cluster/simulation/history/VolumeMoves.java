@@ -155,7 +155,7 @@ record VolumeMoves(Operator operator, Ledger ledger) {
                         null));
         Invariant.EFFECT.require(
                 moving.members().stream().noneMatch(it -> it.host().equals(from) && !it.leaving())
-                        || DriveMoves.changesDrive(operator.ledger().refresh().catalog(), from, volume, before),
+                        || DriveMoves.changesDrive(operator.ledger().refresh().catalog(), from, volume, before, moving),
                 "%s stays on %s after its move",
                 volume.name(),
                 from);
