@@ -374,8 +374,10 @@ public final class Actor implements MachineRunner, AutoCloseable {
 
     private void handle(Event event) {
         boolean present = executor.hasClients();
+        // Also taken without a change, so that a client that came and went unseen does not count against a later one.
+        boolean wereCutOff = !present && executor.takeCutOff();
         if (present != node.hasClients()) {
-            step(new Event.Clients(present, !present && executor.takeCutOff()));
+            step(new Event.Clients(present, wereCutOff));
         }
         step(event);
     }
